@@ -28,7 +28,6 @@ use futures::future::BoxFuture;
 use gfs_proto::access::InvitationSource;
 use gfs_proto::id::ClusterId;
 use gfs_proto::net::Listener;
-
 use gfs_proto::volume::Group;
 use gfs_proto::{Environment, Error, Result, fault};
 use tokio_util::sync::CancellationToken;
@@ -42,12 +41,6 @@ use audit::AuditLog;
 use leader::Leader;
 use raft::{BootstrapConfig, CONNECTIONS_MAX, Node, NodeConfig, RestoredVolume, StartMode};
 use service::Service;
-
-/// How often a follower asks for the leader's read index, which shows whether the follower's state is current.
-const REFRESH_PERIOD: Duration = Duration::from_millis(200);
-
-/// How often a master checks its state for changed access settings.
-const ACCESS_PERIOD: Duration = Duration::from_millis(100);
 
 /// File descriptors reserved for everything but connections.
 const DESCRIPTORS_KEPT: usize = 896;
@@ -275,31 +268,9 @@ async fn serve_until(
     stop: &CancellationToken,
 ) -> Result<()> {
     let leader = Leader::new(node.clone(), environment);
-    let service = Service::new(node.clone(), leader.clone(), environment.clone()).with_access(access.clone());
+    let service = Service::new(node.clone(), leader.clone(), access.clone(), environment.clone());
     let ending = CancellationToken::new();
-    let refreshed = service.clone();
-    let refresh = move || {
-        let service = refreshed.clone();
-        async move { service.refresh_state().await }
-    };
-    let ticked = service.clone();
-    let tick_access = move || {
-        let service = ticked.clone();
-        async move { service.tick_access().await }
-    };
-    let work = async {
-        tokio::join!(
-            leader.run(ending.clone()),
-            node.tasks()
-                .task("refresh", "checks that this master's state is current", &ending)
-                .every(REFRESH_PERIOD, refresh),
-            service.keep_overview(ending.clone()),
-            service.keep_volumes_updated(ending.clone()),
-            node.tasks()
-                .task("access", "applies changed access settings", &ending)
-                .every(ACCESS_PERIOD, tick_access),
-        );
-    };
+    let work = async { tokio::join!(leader.run(ending.clone()), service.run(ending.clone())) };
     let serving = async {
         let served = tokio::select! {
             served = service.serve(listener, connections_max, ending.clone()) => served,

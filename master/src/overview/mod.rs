@@ -27,7 +27,7 @@ use gfs_state::{Rejected, View};
 use parking_lot::Mutex;
 
 /// An overview, and the details from which the leader has made it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Measured {
     pub(crate) at: Moment,
     pub(crate) overview: ClusterOverview,
@@ -49,6 +49,13 @@ pub(crate) fn standby_freshness(view: &dyn View) -> Result<Option<standby::Fresh
     Ok(stored.as_deref().and_then(standby::Freshness::parse))
 }
 
+/// What the calls of chunkservers add to the overview.
+#[derive(Default)]
+pub(crate) struct Meters {
+    pub(crate) traffic: Mutex<traffic_meter::TrafficMeter>,
+    pub(crate) crashes: Mutex<crashes::CrashCounts>,
+}
+
 #[derive(Default)]
 pub(crate) struct OverviewState {
     /// Locked while the leader makes an overview, so that all who ask meanwhile share it.
@@ -61,11 +68,8 @@ pub(crate) struct OverviewState {
     pub(crate) volumes_seen: Mutex<BTreeMap<Group, Moment>>,
     /// The calls of clients to this master.
     pub(crate) own_traffic: TrafficCounters,
-    pub(crate) traffic: Mutex<traffic_meter::TrafficMeter>,
     pub(crate) history: Mutex<health_check_history::HealthCheckHistory>,
     pub(crate) reports: Mutex<master_reports::MasterReports>,
-    pub(crate) crashes: Mutex<crashes::CrashCounts>,
     pub(crate) disk_drains: Mutex<disk_drains::DiskDrains>,
     pub(crate) expiry: Mutex<expiry_scan::ExpiryScan>,
-    pub(crate) quotas: Mutex<full_quotas::RefusingQuotas>,
 }

@@ -15,7 +15,7 @@ use gfs_state::lookup::volumes::own_volume;
 use gfs_state::schema::share_links::ShareLink;
 use gfs_state::{Address, AttributeChange, Command, Condition, SmallFile};
 
-use super::Service;
+use super::context::Context;
 
 /// The entries that a command names.
 #[derive(Default)]
@@ -92,7 +92,7 @@ pub(super) fn note_link(verb: &str, link: &ShareLink, is_change: bool) {
     note_subject(|| Subject { is_change, what: format!("{verb} the {link}"), path, target: None });
 }
 
-impl Service {
+impl Context {
     pub(super) fn record_in_audit_log(
         &self,
         call: &Call,
@@ -106,7 +106,7 @@ impl Service {
             return;
         }
         if !log.knows_volume() && !self.group().is_ok_and(Group::is_root) {
-            log.set_volume(own_volume(&self.node.view()).ok().flatten().map(|own| own.path));
+            log.set_volume(own_volume(&self.view()).ok().flatten().map(|own| own.path));
         }
         if let Some(notes) = notes
             && let Some(lookup) = notes.lookup.get()
@@ -168,7 +168,7 @@ impl Service {
         note_subject(|| {
             let NamedEntries { path, target } = named_entries(command);
             Subject {
-                is_change: self.leader.require_leadership().is_ok(),
+                is_change: self.require_leadership().is_ok(),
                 what: command.to_string(),
                 path: path.and_then(|at| self.real_path(&at)),
                 target: target.and_then(|at| self.real_path(&at)),
@@ -184,19 +184,6 @@ impl Service {
         });
     }
 
-    /// Notes what a lookup asks for. The audit log needs that if it records lookups, or if the call is refused.
-    pub(super) fn note_lookup(&self, verb: &'static str, at: impl FnOnce() -> Address) {
-        with_call_notes(|notes| {
-            notes.lookup.get_or_init(|| {
-                let Address { base, path, follow } = at();
-                Lookup { verb, base, path, follow }
-            });
-        });
-    }
-    pub(super) fn note_lookup_by_id(&self, verb: &'static str, entry: EntryId) {
-        self.note_lookup(verb, || Address::of_id(entry));
-    }
-
     fn describe_lookup(&self, lookup: &Lookup) -> Subject {
         let at = Address { base: lookup.base, path: lookup.path.clone(), follow: lookup.follow };
         let what = format!("{} {at}", lookup.verb);
@@ -204,6 +191,20 @@ impl Service {
     }
 
     fn real_path(&self, at: &Address) -> Option<String> {
-        path_walk::real_path(&self.node.view(), at)
+        path_walk::real_path(&self.view(), at)
     }
+}
+
+/// Notes what a lookup asks for. The audit log needs that if it records lookups, or if the call is refused.
+pub(super) fn note_lookup(verb: &'static str, at: impl FnOnce() -> Address) {
+    with_call_notes(|notes| {
+        notes.lookup.get_or_init(|| {
+            let Address { base, path, follow } = at();
+            Lookup { verb, base, path, follow }
+        });
+    });
+}
+
+pub(super) fn note_lookup_by_id(verb: &'static str, entry: EntryId) {
+    note_lookup(verb, || Address::of_id(entry));
 }

@@ -2,6 +2,7 @@
 //! (docs/develop/protocol.md, Directory delegations).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::id::{ClientId, EntryId};
@@ -18,8 +19,9 @@ use tokio::sync::watch;
 use tonic::{Request, Response};
 
 use crate::cluster::FENCE;
+use crate::service::context::Context;
 use crate::service::messages::refusal::Refusal;
-use crate::service::{Answer, Service, parse_request_id};
+use crate::service::{Answer, parse_request_id};
 
 /// How long a call to `Watch` waits for another client that wants a directory.
 const WATCH: Duration = Duration::from_secs(1);
@@ -137,29 +139,41 @@ impl Drop for RecallGuard<'_> {
     }
 }
 
+/// The service `Claims`. The context has the holders, because any proposal may have to recall a delegation.
+pub(crate) struct DelegationService {
+    context: Arc<Context>,
+}
+
+impl DelegationService {
+    pub(super) fn new(context: Arc<Context>) -> Self {
+        Self { context }
+    }
+}
+
 #[gfs_proto::boxed]
-impl pb::claims_server::Claims for Service {
+impl pb::claims_server::Claims for DelegationService {
     async fn claim(&self, request: Request<pb::ClaimRequest>) -> Answer<pb::ClaimReply> {
         let request = request.into_inner();
-        self.leader.require_leadership()?;
-        let _permit = self.acquire_call_permit()?;
+        self.context.require_leadership()?;
+        let _permit = self.context.acquire_call_permit()?;
         let id = parse_request_id(request.request)?;
         let directory = EntryId::from_raw(request.directory);
         let first_unacked = request.request.map_or(0, |request| request.first_unacked);
         let command = Command::Claim { directory, client: id.client, ids: request.ids };
-        self.note_command(&command);
+        self.context.note_command(&command);
         // If another client has the delegation, don't end it: the two would keep taking the directory from each other.
-        match self.propose_once(Some(id), first_unacked, command).await? {
+        match self.context.propose_once(Some(id), first_unacked, command).await? {
             (rev, Ok(Applied::Claimed { first, is_empty })) => {
-                self.delegation_holders.renew_delegations(id.client, self.environment.clock.moment());
+                self.context.delegation_holders.renew_delegations(id.client, self.context.moment());
                 // A concurrent recall may have found the client silent before this renewal. Check `ending` before the
                 // state, because the recall clears its entry there once its `Unclaim` is applied.
-                let granted = !self.delegation_holders.is_ending(id.client, directory)
-                    && read::claiming_session(&self.node.view(), directory).map_err(Error::from)?
+                let granted = !self.context.delegation_holders.is_ending(id.client, directory)
+                    && read::claiming_session(&self.context.view(), directory).map_err(Error::from)?
                         == Some(id.client);
                 let any_file =
                     FilePath::parse("/file").map(|path| Address { base: directory, path, follow: false });
-                let replication = any_file.ok().and_then(|at| replication_at(&self.node.view(), &at, 0).ok());
+                let replication =
+                    any_file.ok().and_then(|at| replication_at(&self.context.view(), &at, 0).ok());
                 let (first, replication) = (first.raw(), replication.unwrap_or(0));
                 Ok(Response::new(pb::ClaimReply { granted, first, is_empty, rev: rev.raw(), replication }))
             }
@@ -175,60 +189,63 @@ impl pb::claims_server::Claims for Service {
         let request = request.into_inner();
         let client = parse_request_id(request.request)?.client;
         let directories = request.directories.into_iter().map(EntryId::from_raw).collect();
-        let rev = self.propose_mutation(request.request, Command::Unclaim { client, directories }).await?.rev;
+        let rev = self
+            .context
+            .propose_mutation(request.request, Command::Unclaim { client, directories })
+            .await?
+            .rev;
         Ok(Response::new(pb::RevReply { rev }))
     }
 
     async fn watch(&self, request: Request<pb::WatchRequest>) -> Answer<pb::WatchReply> {
         let request = request.into_inner();
-        self.leader.require_leadership()?;
+        self.context.require_leadership()?;
         let client = ClientId::from_raw(request.client);
-        self.check_session_is_callers(client).await?;
+        self.context.check_session_is_callers(client).await?;
         let returning: Vec<EntryId> = request.returning.into_iter().map(EntryId::from_raw).collect();
         // A timeout is no error: the answer is then empty.
         let waited =
-            tokio::time::timeout(WATCH, self.delegation_holders.wait_for_recall(client, &returning)).await;
+            tokio::time::timeout(WATCH, self.context.delegation_holders.wait_for_recall(client, &returning))
+                .await;
         tracing::trace!(%client, is_wanted = waited.is_ok(), "a client asks for its delegations");
         // A leader that was replaced must not keep delegations valid: the next one may have ended them.
-        self.node.leader_read_index().await?;
+        self.context.node.leader_read_index().await?;
         // The end of a session also ends its delegations. So don't renew delegations that could outlast the session.
-        let session = read::session(&self.node.view(), client).map_err(Error::from)?;
-        if Duration::from_millis(self.millis_until(session.expires_at)) < SILENCE {
+        let session = read::session(&self.context.view(), client).map_err(Error::from)?;
+        if Duration::from_millis(self.context.millis_until(session.expires_at)) < SILENCE {
             return Err(Error::SessionExpired { client }.into());
         }
-        let wanted = self.delegation_holders.renew_delegations(client, self.environment.clock.moment());
+        let wanted = self.context.delegation_holders.renew_delegations(client, self.context.moment());
         Ok(Response::new(pb::WatchReply { wanted: wanted.into_iter().map(EntryId::raw).collect() }))
     }
 }
 
-impl Service {
-    /// Waits until a client has given a directory back. Ends the delegation if the client is silent.
-    pub(crate) async fn recall_delegation(&self, directory: EntryId, client: ClientId) -> Result<()> {
-        let reign = self.leader.require_leadership()?;
-        let recall = self.delegation_holders.start_recall(client, directory);
-        let began = self.environment.clock.moment();
-        let mut applied = self.node.watch_applied_index();
-        loop {
-            if read::claiming_session(&self.node.view(), directory)? != Some(client) {
-                return Ok(());
-            }
-            let now = self.environment.clock.moment();
-            if recall.mark_ending_if_silent(reign.started, now) {
-                break;
-            }
-            if now.since(began) >= TIMEOUT {
-                return Err(Rejected::Claimed { directory, client }.into());
-            }
-            let change = tokio::time::timeout(Duration::from_millis(100), applied.changed()).await;
-            if matches!(change, Ok(Err(_))) {
-                return Err(Error::unavailable("this master is stopping"));
-            }
+/// Waits until a client has given a directory back. Ends the delegation if the client is silent.
+pub(super) async fn recall_delegation(context: &Context, directory: EntryId, client: ClientId) -> Result<()> {
+    let reign = context.require_leadership()?;
+    let recall = context.delegation_holders.start_recall(client, directory);
+    let began = context.moment();
+    let mut applied = context.node.watch_applied_index();
+    loop {
+        if read::claiming_session(&context.view(), directory)? != Some(client) {
+            return Ok(());
         }
-        tracing::info!(%client, %directory, "ended the delegation of a silent client");
-        let command = Command::Unclaim { client, directories: vec![directory] };
-        self.propose_once(None, 0, command).await?.1?;
-        Ok(())
+        let now = context.moment();
+        if recall.mark_ending_if_silent(reign.started, now) {
+            break;
+        }
+        if now.since(began) >= TIMEOUT {
+            return Err(Rejected::Claimed { directory, client }.into());
+        }
+        let change = tokio::time::timeout(Duration::from_millis(100), applied.changed()).await;
+        if matches!(change, Ok(Err(_))) {
+            return Err(Error::unavailable("this master is stopping"));
+        }
     }
+    tracing::info!(%client, %directory, "ended the delegation of a silent client");
+    let command = Command::Unclaim { client, directories: vec![directory] };
+    context.propose_once(None, 0, command).await?.1?;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The metrics and the readiness of a master. Only the leader of the root group reports on the whole cluster.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -8,15 +9,20 @@ use gfs_plan::coding::Wait;
 use gfs_plan::health_checks::HeardVolume;
 use gfs_proto::access::table::{Allowed, Method};
 use gfs_proto::front_page::FrontPage;
+use gfs_proto::id::ClusterId;
 use gfs_proto::method::Load;
 use gfs_proto::monitor::{Monitored, gauge_value};
 use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
 use gfs_proto::pb;
+use gfs_proto::process::Described;
 use gfs_state::lookup::read;
 use gfs_state::lookup::volumes::own_volume;
 use metrics::gauge;
 
-use super::{CALLS_MAX, Service};
+use super::admin::overview::OverviewService;
+use super::context::Context;
+use super::events::EventService;
+use super::volumes::admission::may_serve;
 use crate::overview::Measured;
 
 /// A master whose state is older than this is not ready to answer lookups.
@@ -24,37 +30,45 @@ const AGE_MAX: Duration = Duration::from_secs(3);
 /// Prometheus gets the other metrics even if the leader has lost its majority.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Monitored for Service {
+/// The pages for Prometheus and for browsers.
+#[derive(Clone)]
+pub(crate) struct Monitor {
+    pub(super) context: Arc<Context>,
+    pub(super) overview: Arc<OverviewService>,
+    events: Arc<EventService>,
+}
+
+impl Monitored for Monitor {
     fn update_gauges(&self) -> BoxFuture<'_, ()> {
         async move {
-            let leadership = self.node.leadership().borrow().clone();
+            let leadership = self.context.node.leadership().borrow().clone();
             gauge!("gfs_master_term").set(gauge_value(leadership.term.raw()));
             gauge!("gfs_master_applied_index")
-                .set(gauge_value(self.node.watch_applied_index().borrow().raw()));
+                .set(gauge_value(self.context.node.watch_applied_index().borrow().raw()));
             gauge!("gfs_master_ready").set(gauge_value(self.readiness().is_ok().into()));
-            let links = gfs_state::lookup::share_links::count(&self.node.view()).unwrap_or(0);
+            let links = gfs_state::lookup::share_links::count(&self.context.view()).unwrap_or(0);
             gauge!("gfs_master_share_links").set(gauge_value(links.into()));
-            gauge!("gfs_master_calls").set(gauge_value((CALLS_MAX - self.calls.available_permits()) as u64));
-            if let Some(free) = self.node.free_bytes(self.node.id()) {
+            gauge!("gfs_master_calls").set(gauge_value(self.context.call_count() as u64));
+            if let Some(free) = self.context.node.free_bytes(self.context.node.id()) {
                 gauge!("gfs_master_free_bytes").set(gauge_value(free));
             }
-            let (reporting, snapshot) = self.soft.with(|cluster, view, now| {
-                (cluster.servers.count_reporting_servers(now), read::running_snapshot(view))
+            let (reporting, snapshot) = self.context.soft.with(|cluster, view, now| {
+                (cluster.count_reporting_servers(now), read::running_snapshot(view))
             });
             gauge!("gfs_master_reporting_chunkservers").set(gauge_value(reporting as u64));
             gauge!("gfs_snapshot_copied_rows")
                 .set(gauge_value(snapshot.ok().flatten().map_or(0, |build| build.rows)));
-            gauge!("gfs_watchers").set(gauge_value(self.watchers.count() as u64));
-            let measured = tokio::time::timeout(MEASURE_TIMEOUT, self.measure_as_leader()).await;
+            gauge!("gfs_watchers").set(gauge_value(self.events.watcher_count() as u64));
+            let measured = tokio::time::timeout(MEASURE_TIMEOUT, self.overview.measure_as_leader()).await;
             let measured = measured.ok().and_then(Result::ok);
             // A leader that has lost its majority does not step down.
             let leads = leadership.leading && (measured.is_some() || self.reaches_leader());
             // Guard one_leader_in_metrics: alerts take `gfs_master_leads` and the cluster's figures for the root group's.
-            if let Ok(Some(own)) = own_volume(&self.node.view()) {
+            if let Ok(Some(own)) = own_volume(&self.context.view()) {
                 let path = own.path.to_string();
                 gauge!("gfs_volume_master_leads", "volume" => path.clone()).set(gauge_value(leads.into()));
                 gauge!("gfs_volume_update_age_seconds", "volume" => path.clone())
-                    .set(self.environment.clock.wall().since(own.updated_at));
+                    .set(self.context.wall().since(own.updated_at));
                 measured.iter().for_each(|measured| update_own_volume_metrics(&path, measured));
                 return;
             }
@@ -83,23 +97,37 @@ impl Monitored for Service {
         if method.allowed() == Allowed::FileUsers
             && !matches!(method.classes().load, Load::Poll | Load::Renewal)
         {
-            self.overview.own_traffic.count_call(is_fault);
+            self.overview.count_call(is_fault);
         }
     }
 }
 
-impl Service {
+impl Described for Monitor {
+    fn cluster_and_id(&self) -> gfs_proto::Result<(ClusterId, String)> {
+        Ok((self.context.node.cluster(), self.context.node.id().to_string()))
+    }
+}
+
+impl Monitor {
+    pub(super) fn new(
+        context: Arc<Context>,
+        overview: Arc<OverviewService>,
+        events: Arc<EventService>,
+    ) -> Self {
+        Self { context, overview, events }
+    }
+
     /// Whether this master's state was known to be the newest a moment ago.
     fn reaches_leader(&self) -> bool {
-        self.fresh_at.lock().is_some_and(|at| self.environment.clock.moment().since(at) < AGE_MAX)
+        self.context.fresh_at().is_some_and(|at| self.context.moment().since(at) < AGE_MAX)
     }
 
     fn readiness(&self) -> Result<(), &'static str> {
-        if self.node.disk_hangs_for(self.node.id()).is_some() {
+        if self.context.node.disk_hangs_for(self.context.node.id()).is_some() {
             Err("this master's disk hangs: check the disk")
         } else if !self.reaches_leader() {
             Err("no leader has answered within 3 s: is a majority of the masters running?")
-        } else if !self.may_serve() {
+        } else if !may_serve(&self.context) {
             Err(
                 "this volume has no recent update from the root group: do its masters run, and can they reach these?",
             )

@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::connections::{SILENCE_MAX, accept_connections};
-use super::is_fresh_enough;
+use super::context::is_fresh_enough;
 use crate::{MasterConfig, Start, run};
 
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,78 +1,47 @@
 //! The service `Access`: users, invitations and certificates.
 
-use futures::future::BoxFuture;
 use gfs_proto::access::certificate::{self, PublicKey};
 use gfs_proto::access::table::Method;
 use gfs_proto::access::{
-    Authenticator, Call, CallNotes, Caller, Credential, Fingerprint, Gate, Mode, Monitors, Role,
-    ServerIdentity, Subject, User, UserKind, current_call, parse_https_names, proof_path,
-    server_chunk_token_key,
+    Call, CallNotes, Caller, Fingerprint, Mode, Monitors, Role, ServerIdentity, Subject, User, UserKind,
+    current_call, parse_https_names, proof_path,
 };
 use gfs_proto::id::{EntryId, ServerId, Uuid};
 use gfs_proto::net::Origin;
 use gfs_proto::time::UnixMs;
-use gfs_proto::volume::{Group, VolumeState};
+use gfs_proto::volume::VolumeState;
 use gfs_proto::{Error, Result, pb};
 use gfs_state::Command;
 use gfs_state::admin::access::{self, INVITATION_LIFETIME};
 use gfs_state::lookup::{path_permissions, read};
-use gfs_state::schema::access::{AccessChange, AccessRefusal, AccessSettings, KeyProof};
+use gfs_state::schema::access::{AccessChange, AccessRefusal, KeyProof};
 use gfs_state::schema::command::{CONFINEMENT_LEVEL, EXPIRY_LEVEL, SHARING_LEVEL};
 use std::sync::Arc;
 use tonic::{Request, Response};
 
 use crate::access::policy_of;
 use crate::service::audit::note_change;
+use crate::service::context::Context;
 use crate::service::messages::convert::parse_path;
-use crate::service::{Answer, Service, to_millis};
+use crate::service::volumes::updates::VolumeUpdater;
+use crate::service::{Answer, to_millis};
 
 const NAME_BYTES_MAX: usize = 64;
 /// Maximum number of groups of a user. It is limited because each of the user's sessions stores the list.
 const GROUPS_MAX: usize = 256;
 const PAGE_USERS: usize = 1000;
 
-impl Authenticator for Service {
-    fn gate(&self) -> &Gate {
-        &self.access.gate
-    }
-    fn span_store(&self) -> Option<&Arc<gfs_proto::trace::SpanStore>> {
-        Some(&self.span_store)
-    }
-    fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Result<Caller>> {
-        Box::pin(async move {
-            let caller = self.access.authenticate(credential).await;
-            // A volume without a recent update may just lack the user.
-            if let (Err(Error::NotLoggedIn { .. }), Credential::Secret { .. }) = (&caller, credential)
-                && !self.may_serve()
-            {
-                return Err(Error::unavailable(
-                    "this master can't check the token: the root group has not reached it",
-                ));
-            }
-            caller
-        })
-    }
-    fn admit(&self, method: Method, metadata: &axum::http::HeaderMap) -> Result<()> {
-        self.admit_call(method, metadata)?;
-        self.check_is_restored(method)
-    }
-    fn queue_call(&self, method: Method) -> Option<BoxFuture<'static, Result<()>>> {
-        if method.is_only_for_servers() || self.new_calls.try_admit() {
-            return None;
-        }
-        Some(Box::pin(self.new_calls.clone().admit(method)))
-    }
-
-    fn record_call(&self, call: &Call, method: Method, notes: Option<&CallNotes>, error: Option<&Error>) {
-        self.record_in_audit_log(call, method, notes, error);
-    }
+/// The service `Access`.
+pub(crate) struct AccessService {
+    pub(super) context: Arc<Context>,
+    pub(super) volumes: Arc<VolumeUpdater>,
 }
 
 #[gfs_proto::boxed]
-impl pb::access_server::Access for Service {
+impl pb::access_server::Access for AccessService {
     async fn identify(&self, request: Request<pb::IdentifyRequest>) -> Answer<pb::IdentifyReply> {
-        let policy = self.access.gate.policy();
-        let settings = self.access.settings()?;
+        let policy = self.context.access.gate.policy();
+        let settings = self.context.access.settings()?;
         // Clients trust the CAs in this answer, so it must not come from an outdated state.
         if settings.as_ref().map_or(0, |settings| settings.serial.raw()) < policy.serial {
             return Err(Error::unavailable("this master is catching up").into());
@@ -86,12 +55,12 @@ impl pb::access_server::Access for Service {
             if matches!(caller.kind, UserKind::Gateway | UserKind::Admin) {
                 monitors = policy.monitors.clone();
             }
-            let own = access::user(&self.node.view(), &caller.name).map_err(Error::from)?;
+            let own = access::user(&self.context.view(), &caller.name).map_err(Error::from)?;
             // 0 stands for no date.
             user_expires_ms = own.map(|row| row.user.expires.map_or(0, |date| date.raw().max(1)));
             user = Some(User::clone(&caller).into());
         }
-        let contact = Some(self.access.contact(settings.as_deref()));
+        let contact = Some(self.context.access.contact(settings.as_deref()));
         Ok(Response::new(pb::IdentifyReply {
             mode: policy.mode.to_wire(),
             user,
@@ -105,7 +74,7 @@ impl pb::access_server::Access for Service {
     }
 
     async fn prepare(&self, request: Request<pb::PrepareAccessRequest>) -> Answer<pb::RevReply> {
-        let was_open = self.access.gate.mode() == Mode::Open;
+        let was_open = self.context.access.gate.mode() == Mode::Open;
         let address = request.extensions().get::<Origin>().and_then(|origin| origin.address);
         let rev = self.prepare_access(request.into_inner()).await?;
         // An unsecured cluster audits no calls, so record this call explicitly: it becomes the first line of the audit
@@ -114,7 +83,12 @@ impl pb::access_server::Access for Service {
             let subject =
                 Subject { is_change: true, what: "prepare the cluster".into(), path: None, target: None };
             let notes = CallNotes { subject: subject.into(), index: rev.into(), ..CallNotes::default() };
-            self.record_call(&Call { address, ..Call::default() }, Method::AccessPrepare, Some(&notes), None);
+            self.context.record_in_audit_log(
+                &Call { address, ..Call::default() },
+                Method::AccessPrepare,
+                Some(&notes),
+                None,
+            );
         }
         Ok(Response::new(pb::RevReply { rev }))
     }
@@ -124,13 +98,13 @@ impl pb::access_server::Access for Service {
     }
 
     async fn change(&self, request: Request<pb::ChangeAccessRequest>) -> Answer<pb::RevReply> {
-        let settings = self.require_keys(Method::AccessChange).await?;
+        let settings = self.context.require_keys(Method::AccessChange).await?;
         let change = self.check_access_change(request.into_inner(), &settings).await?;
         Ok(Response::new(pb::RevReply { rev: self.change_access(change).await? }))
     }
 
     async fn put_user(&self, request: Request<pb::PutUserRequest>) -> Answer<pb::PutUserReply> {
-        self.require_keys(Method::AccessPutUser).await?;
+        self.context.require_keys(Method::AccessPutUser).await?;
         let pb::PutUserRequest {
             user,
             token_hash,
@@ -156,16 +130,16 @@ impl pb::access_server::Access for Service {
             rev = self.change_access(AccessChange::SetDisabled { name, is_disabled: false }).await?;
         }
         // The token is meant to work everywhere at once. But a silent volume must not keep anybody from logging in.
-        if let Err(error) = self.update_all_volumes().await {
+        if let Err(error) = self.volumes.update_all_volumes().await {
             tracing::debug!(%error, "a volume will learn of a user later");
         }
         // Read the CAs after the change, which counts as a confirmation of them.
-        let contact = Some(self.access.contact(self.access.settings()?.as_deref()));
+        let contact = Some(self.context.access.contact(self.context.access.settings()?.as_deref()));
         Ok(Response::new(pb::PutUserReply { contact, rev }))
     }
 
     async fn renew_user(&self, request: Request<pb::RenewUserRequest>) -> Answer<pb::RevReply> {
-        self.require_keys(Method::AccessRenewUser).await?;
+        self.context.require_keys(Method::AccessRenewUser).await?;
         let pb::RenewUserRequest { name, expires_ms } = request.into_inner();
         check_name(&name)?;
         // Only a token's first date needs the check. A silent volume must not prevent a renewal.
@@ -177,14 +151,14 @@ impl pb::access_server::Access for Service {
     }
 
     async fn update_user(&self, request: Request<pb::UpdateUserRequest>) -> Answer<pb::RevReply> {
-        self.require_keys(Method::AccessUpdateUser).await?;
+        self.context.require_keys(Method::AccessUpdateUser).await?;
         let user = parse_user(request.into_inner().user)?;
         self.check_volumes_can_read(&user)?;
         Ok(Response::new(pb::RevReply { rev: self.change_access(AccessChange::UpdateUser { user }).await? }))
     }
 
     async fn disable_user(&self, request: Request<pb::DisableUserRequest>) -> Answer<pb::RevReply> {
-        self.require_keys(Method::AccessDisableUser).await?;
+        self.context.require_keys(Method::AccessDisableUser).await?;
         let pb::DisableUserRequest { name, is_disabled } = request.into_inner();
         check_name(&name)?;
         if is_disabled {
@@ -199,26 +173,28 @@ impl pb::access_server::Access for Service {
     }
 
     async fn remove_user(&self, request: Request<pb::RemoveUserRequest>) -> Answer<pb::RevReply> {
-        self.require_keys(Method::AccessRemoveUser).await?;
+        self.context.require_keys(Method::AccessRemoveUser).await?;
         let name = request.into_inner().name;
         check_name(&name)?;
         Ok(Response::new(pb::RevReply { rev: self.change_access(AccessChange::RemoveUser { name }).await? }))
     }
 
     async fn list_users(&self, request: Request<pb::ListUsersRequest>) -> Answer<pb::ListUsersReply> {
-        self.require_keys(Method::AccessListUsers).await?;
-        let (users, _) =
-            self.read_state(None, |view| access::users(view, &request.get_ref().after, PAGE_USERS)).await?;
+        self.context.require_keys(Method::AccessListUsers).await?;
+        let (users, _) = self
+            .context
+            .read_state(None, |view| access::users(view, &request.get_ref().after, PAGE_USERS))
+            .await?;
         let more = users.len() == PAGE_USERS;
         Ok(Response::new(pb::ListUsersReply { users: users.into_iter().map(Into::into).collect(), more }))
     }
 
     async fn invite(&self, request: Request<pb::InviteRequest>) -> Answer<pb::InviteReply> {
-        let settings = self.require_keys(Method::AccessInvite).await?;
+        let settings = self.context.require_keys(Method::AccessInvite).await?;
         let pb::InviteRequest { master, secret_hash } = request.into_inner();
         self.change_access(AccessChange::Invite { secret: parse_hash(&secret_hash)?, for_masters: master })
             .await?;
-        let contact = Some(self.access.contact(Some(&settings)));
+        let contact = Some(self.context.access.contact(Some(&settings)));
         Ok(Response::new(pb::InviteReply { contact, expires_in_ms: to_millis(INVITATION_LIFETIME) }))
     }
 
@@ -240,7 +216,7 @@ impl pb::access_server::Access for Service {
             // reveal the cluster and its leader.
             _ if role == Role::Master
                 || !call.is_encrypted
-                || self.access.settings()?.is_none_or(|found| found.is_closed) =>
+                || self.context.access.settings()?.is_none_or(|found| found.is_closed) =>
             {
                 return Err(Error::from(&AccessRefusal::NotInvited {}).into());
             }
@@ -265,52 +241,41 @@ impl pb::access_server::Access for Service {
         &self,
         request: Request<pb::CertifyHttpsRequest>,
     ) -> Answer<pb::CertifyHttpsReply> {
-        let settings = self.require_keys(Method::AccessCertifyHttps).await?;
+        let settings = self.context.require_keys(Method::AccessCertifyHttps).await?;
         let key = PublicKey::parse(&request.get_ref().public_key)?;
         let names = parse_https_names(&request.get_ref().names).map_err(Error::bad_argument)?;
         note_change(format_args!("sign a certificate for HTTPS at {}", names.join(", ")));
         // Sign with the oldest CA: S3 clients may not trust a newly added one yet.
         let authority = settings.authorities.first().ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
-        let own = authority.sign_for_https(&key, &names, self.environment.clock.wall())?;
+        let own = authority.sign_for_https(&key, &names, self.context.wall())?;
         Ok(Response::new(pb::CertifyHttpsReply { chain: vec![own, authority.certificate.clone().into()] }))
     }
 
     async fn revoke(&self, request: Request<pb::RevokeServerRequest>) -> Answer<pb::RevReply> {
-        self.require_keys(Method::AccessRevoke).await?;
+        self.context.require_keys(Method::AccessRevoke).await?;
         let uuid = self.uuid_of_server(ServerId::from_raw(request.get_ref().server))?;
         Ok(Response::new(pb::RevReply { rev: self.change_access(AccessChange::Revoke { uuid }).await? }))
     }
 
     async fn report(&self, _: Request<pb::AccessReportRequest>) -> Answer<pb::AccessReport> {
-        Ok(Response::new(self.access.report()?))
+        Ok(Response::new(self.context.access.report()?))
     }
 
     async fn find_proof(&self, request: Request<pb::PrepareAccessRequest>) -> Answer<pb::FindProofReply> {
         Ok(Response::new(pb::FindProofReply {
-            found: proof_path(&self.access.dir, &request.get_ref().proof).exists(),
+            found: proof_path(&self.context.access.dir, &request.get_ref().proof).exists(),
         }))
     }
 }
 
-impl Service {
-    /// On the leader: the newest access settings; fails if the cluster has no keys. Checks again that the caller may
-    /// call `method`, because the check when the call arrived may have used slightly older settings.
-    pub(crate) async fn require_keys(&self, method: Method) -> Result<Arc<AccessSettings>> {
-        self.leader.require_leadership()?;
-        self.catch_up_with_leader().await?;
-        let settings = self.access.settings()?.ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
-        method.check(&current_call().caller, settings.mode())?;
-        if settings.is_temporary() {
-            return Err(Error::unavailable(
-                "the cluster gets its keys when all masters and shadows answer: start those that are off, or remove them",
-            ));
-        }
-        Ok(settings)
+impl AccessService {
+    pub(crate) fn new(context: Arc<Context>, volumes: Arc<VolumeUpdater>) -> Self {
+        Self { context, volumes }
     }
 
     /// An older program that replaces such a user would give it a token without these limits.
     fn check_has_no_newer_limits(&self, name: &str) -> Result<()> {
-        if access::user(&self.node.view(), name)?.is_some_and(|old| old.user.has_newer_limits()) {
+        if access::user(&self.context.view(), name)?.is_some_and(|old| old.user.has_newer_limits()) {
             return Err(Error::bad_argument(format!(
                 "{name} is confined to a directory or to backups, which this program does not know: use gfs 0.7.0 or later"
             )));
@@ -319,7 +284,7 @@ impl Service {
     }
 
     fn is_disabled(&self, name: &str) -> Result<bool> {
-        Ok(access::user(&self.node.view(), name)?.is_some_and(|row| row.user.is_disabled))
+        Ok(access::user(&self.context.view(), name)?.is_some_and(|row| row.user.is_disabled))
     }
 
     fn check_volumes_can_read(&self, user: &User) -> Result<()> {
@@ -333,7 +298,7 @@ impl Service {
     }
 
     fn has_expiry(&self, name: &str) -> Result<bool> {
-        Ok(access::user(&self.node.view(), name)?.is_some_and(|row| row.user.expires.is_some()))
+        Ok(access::user(&self.context.view(), name)?.is_some_and(|row| row.user.expires.is_some()))
     }
 
     /// An older program would replace a token that expires by one that doesn't.
@@ -348,8 +313,11 @@ impl Service {
 
     /// Volumes copy all users. One that can't read a user takes no more updates, and soon stops serving.
     fn check_volumes_have_version(&self, needed: u32) -> Result<()> {
-        for answer in
-            self.volume_answers()?.into_iter().filter(|answer| answer.volume.state != VolumeState::Leaving)
+        for answer in self
+            .volumes
+            .volume_answers()?
+            .into_iter()
+            .filter(|answer| answer.volume.state != VolumeState::Leaving)
         {
             let path = answer.volume.path;
             match answer.overview.map_or(0, |overview| overview.version) {
@@ -373,23 +341,17 @@ impl Service {
     pub(crate) async fn change_access(&self, change: AccessChange) -> Result<u64> {
         let text = change.to_string();
         let is_routine = matches!(change, AccessChange::RaisePassEpoch { by: 1 });
-        let rev = self.propose(None, 0, Command::ChangeAccess { change }).await?.rev;
+        let rev = self.context.commit(Command::ChangeAccess { change }).await?.rev;
         if !is_routine {
             tracing::info!(change = text, by = %current_call().caller, "access changed");
         }
-        self.node.until_applied(gfs_proto::id::LogIndex::from_raw(rev)).await?;
-        self.put_access_into_effect().await?;
+        self.context.node.until_applied(gfs_proto::id::LogIndex::from_raw(rev)).await?;
+        self.context.put_access_into_effect().await?;
         Ok(rev)
     }
 
-    pub(crate) async fn put_access_into_effect(&self) -> Result<()> {
-        // Use a separate task: the change may close this call's connection, which would cancel the call.
-        let access = self.access.clone();
-        tokio::spawn(async move { access.follow_state().await }).await.map_err(Error::internal)?
-    }
-
-    pub(crate) fn uuid_of_server(&self, server: ServerId) -> Result<Uuid> {
-        let row = read::server(&self.node.view(), server)?;
+    pub(super) fn uuid_of_server(&self, server: ServerId) -> Result<Uuid> {
+        let row = read::server(&self.context.view(), server)?;
         row.map(|row| row.uuid).ok_or_else(|| Error::NotFound { what: format!("chunkserver {server}") })
     }
 
@@ -399,17 +361,17 @@ impl Service {
         role: Role,
         proof: KeyProof,
     ) -> Result<pb::CertifyReply> {
-        self.check_cluster(&request.cluster)?;
+        self.context.check_cluster(&request.cluster)?;
         let (uuid, key) = parse_applicant(request)?;
-        let settings = self.require_keys(Method::AccessEnroll).await?;
-        let known = access::server_keys(&self.node.view(), uuid)?.filter(|_| role == Role::Chunkserver);
+        let settings = self.context.require_keys(Method::AccessEnroll).await?;
+        let known = access::server_keys(&self.context.view(), uuid)?.filter(|_| role == Role::Chunkserver);
         // A server that has missed a CA rotation keeps its key. An impostor gains nothing: it lacks the private key.
         let is_known = |key: &PublicKey| known.iter().flatten().any(|known| *known == key.fingerprint());
         let key = PublicKey::parse(&request.present_key).ok().filter(is_known).unwrap_or(key);
         note_change(format_args!("sign the key {:?} of the {} {uuid}", key.fingerprint(), role.name()));
         if role == Role::Chunkserver {
             access::check_key(
-                &self.node.view(),
+                &self.context.view(),
                 known.as_deref(),
                 key.fingerprint(),
                 &proof,
@@ -419,7 +381,7 @@ impl Service {
                 self.change_access(AccessChange::NoteKey { uuid, key: key.fingerprint(), proof }).await?;
             }
         }
-        let view = self.node.view();
+        let view = self.context.view();
         let settings = access::settings(&view)?.ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
         // Read revoked keys and CAs from the same view. Otherwise a key that was revoked before a
         // new CA was added could get a certificate from that CA.
@@ -428,52 +390,8 @@ impl Service {
         }
         let policy = Some(policy_of(&view, &settings)?);
         view.check()?;
-        let chain =
-            certificate::sign_chain(&settings.authorities, role, uuid, &key, self.environment.clock.wall())?;
+        let chain = certificate::sign_chain(&settings.authorities, role, uuid, &key, self.context.wall())?;
         Ok(pb::CertifyReply { chain, policy })
-    }
-
-    /// Refuses a caller with another chunkserver's certificate. Returns whether the caller has `server`'s certificate.
-    pub(crate) fn check_caller_is_server(&self, server: ServerId) -> Result<bool> {
-        let Caller::Server(caller) = current_call().caller else { return Ok(false) };
-        match read::server(&self.node.view(), server)? {
-            Some(row) if row.uuid == caller.uuid => Ok(true),
-            Some(_) => Err(other_server_error()),
-            // Don't refuse an unknown id: the server may register again, or this master may be behind the log.
-            None => Ok(false),
-        }
-    }
-
-    /// Stores a heartbeat's access report, and returns the leader's update for the server, such as a changed policy.
-    pub(crate) fn access_update(
-        &self,
-        server: ServerId,
-        report: Option<&pb::AccessReport>,
-        has_certificate: bool,
-    ) -> Result<Option<pb::AccessUpdate>> {
-        // Guard policy_of_volume: a volume may lag, and would reopen the server or bring back a revoked key.
-        let Some(report) = report.filter(|_| self.group().is_ok_and(Group::is_root)) else { return Ok(None) };
-        self.access.reports.lock().insert(server, (report.clone(), self.environment.clock.moment()));
-        let Some(settings) = self.access.settings()?.filter(|found| !found.is_temporary()) else {
-            return Ok(None);
-        };
-        let mut update = pb::AccessUpdate::default();
-        if report.serial != settings.serial.raw() {
-            let view = self.node.view();
-            update.policy = Some(policy_of(&view, &settings)?);
-            view.check()?;
-        }
-        if has_certificate {
-            update.pass_key = server_chunk_token_key(&settings.pass_root.0, server).to_vec().into();
-            update.oldest_pass_epoch = settings.oldest_pass_epoch();
-        }
-        Ok(Some(update))
-    }
-}
-
-pub(crate) fn other_server_error() -> Error {
-    Error::Denied {
-        what: "the certificate is that of another chunkserver: was its directory `tls` copied?".to_owned(),
     }
 }
 

@@ -11,9 +11,9 @@ use gfs_state::lookup::read::{self, FileChunk};
 use gfs_state::lookup::small_trees;
 use gfs_state::{Chunk, Rejected, View};
 
+use super::AdminService;
 use super::fsck_scan::SurveyScope;
 use super::servers::PAGE_TIME;
-use crate::service::Service;
 use crate::service::messages::attributes::parse_code;
 
 /// Number of chunks in one step. A step locks the soft state, so heartbeats wait for it.
@@ -34,15 +34,15 @@ struct FoundChunk {
     length_in_file: u32,
 }
 
-impl Service {
-    pub(crate) async fn estimate_coding_page(
+impl AdminService {
+    pub(super) async fn estimate_coding_page(
         &self,
         request: pb::EstimateCodingRequest,
     ) -> Result<pb::EstimateCodingReply> {
-        self.leader.require_leadership()?;
+        self.context.require_leadership()?;
         let (code, top) = (parse_code(request.code)?, EntryId::from_raw(request.entry));
-        let (files, _) = self.read_state(None, |view: &ReadView| few_files_at(view, top)).await?;
-        if !self.soft.has_all_reports()? {
+        let (files, _) = self.context.read_state(None, |view: &ReadView| few_files_at(view, top)).await?;
+        if !self.context.soft.has_all_reports()? {
             return Err(Error::unavailable(
                 "the chunkservers are still reporting to the leader: try again in a minute",
             ));
@@ -57,12 +57,12 @@ impl Service {
             sum: pb::CodingEstimate::default(),
         };
         let (clock, chunk_bytes) =
-            (&self.environment.clock, read::settings(&self.node.view())?.chunk_bytes.raw());
+            (&self.context.environment.clock, read::settings(&self.context.view())?.chunk_bytes.raw());
         let began = clock.moment();
         while let Some(from) = estimator.next.filter(|_| clock.moment().since(began) < PAGE_TIME) {
-            let found = estimator.read_chunks(&self.node.view(), from, chunk_bytes)?;
+            let found = estimator.read_chunks(&self.context.view(), from, chunk_bytes)?;
             let wall = clock.wall();
-            self.soft.with(|cluster, _, _| {
+            self.context.soft.with(|cluster, _, _| {
                 for FoundChunk { chunk, length_in_file } in &found {
                     // Reports lag behind a writer.
                     let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > wall);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use gfs_proto::access::Role;
-use gfs_proto::id::{ClusterId, ServerId};
+use gfs_proto::id::ServerId;
 use gfs_proto::limits::RELAY_TIMEOUT;
 use gfs_proto::pb::process_client::ProcessClient;
 use gfs_proto::process::{Described, answer_question, parse_log_change};
@@ -14,25 +14,33 @@ use gfs_proto::{Error, Result, net, pb};
 use gfs_state::lookup::read;
 use tonic::{Code, Request, Response};
 
+use crate::service::Answer;
 use crate::service::audit::note_change;
-use crate::service::{Answer, Service};
+use crate::service::context::Context;
+
+/// The service `Diagnosis`.
+pub(crate) struct DiagnosisService {
+    pub(super) context: Arc<Context>,
+    /// Answers the questions about this master.
+    process: Arc<dyn Described>,
+}
 
 #[gfs_proto::boxed]
-impl pb::diagnosis_server::Diagnosis for Service {
+impl pb::diagnosis_server::Diagnosis for DiagnosisService {
     async fn explain(&self, request: Request<pb::ExplainRequest>) -> Answer<pb::Explanation> {
         Ok(Response::new(self.explain_page(request.into_inner()).await?))
     }
 
     async fn list_processes(&self, _: Request<pb::ListProcessesRequest>) -> Answer<pb::ListProcessesReply> {
         let processes = self.known_processes()?.into_iter().map(|(_, process)| process).collect();
-        let is_leader = self.leader.require_leadership().is_ok();
+        let is_leader = self.context.require_leadership().is_ok();
         Ok(Response::new(pb::ListProcessesReply { processes, is_leader }))
     }
 
     async fn relay(&self, request: Request<pb::ProcessQuestion>) -> Answer<pb::RelayReply> {
         let question = request.into_inner();
-        let _permit = self.acquire_call_permit()?;
-        self.check_cluster(&question.cluster)?;
+        let _permit = self.context.acquire_call_permit()?;
+        self.context.check_cluster(&question.cluster)?;
         let known = self.known_processes()?.into_iter().find(|(_, process)| process.id == question.id);
         let (role, process) = known.ok_or_else(|| Error::NotFound { what: "the server".to_owned() })?;
         if let Some(change) = &question.log {
@@ -43,8 +51,8 @@ impl pb::diagnosis_server::Diagnosis for Service {
                 (None, _) => note_change(format_args!("reset the log of {}", process.id)),
             }
         }
-        let answer = if process.id == self.node.id().to_string() {
-            answer_question(Arc::new(self.clone()), question).await.map_err(|error| error.to_string())
+        let answer = if process.id == self.context.node.id().to_string() {
+            answer_question(self.process.clone(), question).await.map_err(|error| error.to_string())
         } else {
             // Spans name a master by its address, and a chunkserver by its id.
             let server =
@@ -64,13 +72,17 @@ impl pb::diagnosis_server::Diagnosis for Service {
     }
 }
 
-impl Service {
+impl DiagnosisService {
+    pub(crate) fn new(context: Arc<Context>, process: Arc<dyn Described>) -> Self {
+        Self { context, process }
+    }
+
     fn known_processes(&self) -> Result<Vec<(Role, pb::ListedProcess)>> {
-        let masters = self.node.membership().into_iter();
+        let masters = self.context.node.membership().into_iter();
         let masters = masters.map(|member| {
             (Role::Master, pb::ListedProcess { id: member.id.to_string(), address: member.address })
         });
-        let rows = read::servers(&self.node.view())?.into_iter().filter(|row| !row.is_forgotten());
+        let rows = read::servers(&self.context.view())?.into_iter().filter(|row| !row.is_forgotten());
         let chunkservers = rows.map(|row| {
             (Role::Chunkserver, pb::ListedProcess { id: row.server.to_string(), address: row.address })
         });
@@ -84,7 +96,7 @@ impl Service {
         address: &str,
         question: pb::ProcessQuestion,
     ) -> Result<pb::ProcessReport, String> {
-        let channel = net::channel_to(role, self.environment.net.clone(), address, 2 * RELAY_TIMEOUT);
+        let channel = net::channel_to(role, self.context.environment.net.clone(), address, 2 * RELAY_TIMEOUT);
         let mut client = ProcessClient::new(channel.map_err(|error| error.to_string())?)
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
         match tokio::time::timeout(RELAY_TIMEOUT, client.ask(question)).await {
@@ -95,11 +107,5 @@ impl Service {
             Ok(Err(status)) => Err(Error::from(status).to_string()),
             Err(_) => Err(format!("it did not answer within {RELAY_TIMEOUT:?}")),
         }
-    }
-}
-
-impl Described for Service {
-    fn cluster_and_id(&self) -> Result<(ClusterId, String)> {
-        Ok((self.node.cluster(), self.node.id().to_string()))
     }
 }

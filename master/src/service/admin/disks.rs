@@ -10,24 +10,17 @@ use gfs_proto::text::{escape_controls, show_bytes};
 use gfs_proto::{Error, Result, pb};
 use gfs_state::lookup::read;
 
+use super::AdminService;
 use crate::leader::old_chunkserver_error;
-use crate::service::Service;
 use crate::service::audit::note_change;
+use crate::service::context::Context;
 use crate::service::messages::convert::truncate_text;
 
 /// How long an answer waits for the heartbeat that shows the order's effect, so that the operator's next look sees it.
 const EFFECT_TIMEOUT: Duration = Duration::from_millis(600);
 const EFFECT_POLL: Duration = Duration::from_millis(10);
 
-impl Service {
-    /// The disks of a chunkserver, as of its last heartbeat.
-    pub(crate) fn disks_of(&self, server: ServerId) -> ServerDisks {
-        self.soft.with(|cluster, _, now| {
-            let reports = cluster.server(server).into_iter().flat_map(|known| known.space.disks.clone());
-            ServerDisks::new(server, cluster.servers.is_alive(server, now), reports.map(Disk::from).collect())
-        })
-    }
-
+impl AdminService {
     /// Returns the directories of the disks that have taken the order.
     pub(super) async fn pass_on_disk_order(&self, request: pb::OrderDisksRequest) -> Result<Vec<String>> {
         let (server, action) = (ServerId::from_raw(request.server), request.action());
@@ -41,15 +34,15 @@ impl Service {
             DiskAction::Unspecified => return Err(Error::bad_argument("this order about disks is unknown")),
         };
         let typed = truncate_text(&request.directory);
-        let reign = self.leader.require_leadership()?;
-        let is_root = self.group()?.is_root();
+        let reign = self.context.require_leadership()?;
+        let is_root = self.context.group()?.is_root();
         if is_root {
             note_change(format!("{verb} disk {server} {typed}").trim_end());
         }
         self.require_server(server).await?;
-        let before = self.disks_of(server);
+        let before = disks_of(&self.context, server);
         if !before.alive {
-            return Err(match self.soft.servers_had_time_to_register() {
+            return Err(match self.context.soft.servers_had_time_to_register() {
                 true => Error::bad_argument(format!("{server} is silent: start it first")),
                 false => Error::unavailable(format!("{server} has not reported to this master yet")),
             });
@@ -68,12 +61,13 @@ impl Service {
             return Ok(Vec::new());
         }
         let directory = disk.map(|disk| disk.directory.clone()).unwrap_or_default();
-        let reply = self.parts.servers.control_disk(&reign, server, directory.clone(), action).await?;
+        let reply =
+            self.context.parts.servers.control_disk(&reign, server, directory.clone(), action).await?;
         tracing::info!(%server, ?directory, order = verb, "an operator gave an order about disks");
         let directories: Vec<String> =
             reply.directories.iter().take(before.disks.len()).map(|name| truncate_text(name)).collect();
         let effect = async {
-            while !shows_effect(action, &directories, &before, &self.disks_of(server)) {
+            while !shows_effect(action, &directories, &before, &disks_of(&self.context, server)) {
                 tokio::time::sleep(EFFECT_POLL).await;
             }
         };
@@ -95,7 +89,7 @@ impl Service {
                 ))
             });
         };
-        let (replica_bytes, room_elsewhere) = self.soft.with(|cluster, view, now| {
+        let (replica_bytes, room_elsewhere) = self.context.soft.with(|cluster, view, now| {
             let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
             let others = cluster.placement_candidates(chunk_bytes, &BTreeSet::from([server]), now);
             let room = others.iter().map(|other| other.free_bytes).fold(0, u64::saturating_add);
@@ -151,6 +145,14 @@ fn shows_effect(action: DiskAction, directories: &[String], before: &ServerDisks
             DiskAction::Drain => now.draining,
             DiskAction::Undrain | DiskAction::Unspecified => !now.draining && !now.failing,
         })
+    })
+}
+
+/// The disks of a chunkserver, as of its last heartbeat.
+pub(crate) fn disks_of(context: &Context, server: ServerId) -> ServerDisks {
+    context.soft.with(|cluster, _, now| {
+        let reports = cluster.server(server).into_iter().flat_map(|known| known.space.disks.clone());
+        ServerDisks::new(server, cluster.is_alive(server, now), reports.map(Disk::from).collect())
     })
 }
 

@@ -13,23 +13,25 @@ use gfs_raft::ReadView;
 use gfs_state::Chunk;
 use gfs_state::lookup::read;
 
-use super::fsck::{read_chunk_page, state_to_message};
+use super::diagnosis::DiagnosisService;
+use super::fsck::state_to_message;
 use crate::cluster::Obstacle;
 use crate::leader::repair::explain::{ChunkExplanation, Intake, Problem, RepairStep};
-use crate::service::Service;
+use crate::service::audit::note_lookup_by_id;
+use crate::service::chunk_tokens::read_chunk_page;
 
 /// Maximum number of chunks in one answer.
 const PAGE_CHUNKS: usize = 1024;
 
-impl Service {
-    pub(crate) async fn explain_page(&self, request: pb::ExplainRequest) -> Result<pb::Explanation> {
-        self.leader.require_leadership()?;
+impl DiagnosisService {
+    pub(super) async fn explain_page(&self, request: pb::ExplainRequest) -> Result<pb::Explanation> {
+        self.context.require_leadership()?;
         let (file, first) = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.first));
-        self.note_lookup_by_id("explain", file);
+        note_lookup_by_id("explain", file);
         let page = |view: &ReadView| read_chunk_page(view, file, first, PAGE_CHUNKS);
-        let ((chunk_count, page), _) = self.read_state(None, page).await?;
+        let ((chunk_count, page), _) = self.context.read_state(None, page).await?;
         let (indexes, chunks): (Vec<ChunkIndex>, Vec<Chunk>) = page.into_iter().unzip();
-        let repairer = &self.leader.duties().repairer;
+        let repairer = &self.context.leader.duties().repairer;
         let mut explained = repairer.explain_chunks(&chunks)?;
         for chunk in &mut explained {
             // The leader keeps the last report of a forgotten server, even after its pieces were replaced.
@@ -41,11 +43,11 @@ impl Service {
             .iter()
             .any(|chunk| matches!(chunk.trouble, Some((_, RepairStep::NoServer | RepairStep::Busy))))
         {
-            let all = read::servers(&self.node.view())?;
+            let all = read::servers(&self.context.view())?;
             servers.extend(all.iter().filter(|row| !row.is_forgotten()).map(|row| row.server));
         }
         let describe = |server: ServerId| {
-            let known = self.soft.describe_server(server);
+            let known = self.context.soft.describe_server(server);
             let mut described = pb::ExplainedServer::default();
             (described.id, described.address, described.rack) = (known.server, known.address, known.rack);
             described.obstacle = describe_intake(repairer.intake_of(server)?);
@@ -53,7 +55,7 @@ impl Service {
         };
         let servers = servers.into_iter().map(describe).collect::<Result<_>>()?;
         let places: Vec<_> = indexes.iter().map(|index| (file, *index)).collect();
-        let waits = self.leader.duties().coder.explain(&places)?;
+        let waits = self.context.leader.duties().coder.explain(&places)?;
         let chunks = indexes.into_iter().zip(&chunks).zip(explained);
         let mut reply = pb::Explanation::default();
         reply.chunks = chunks

@@ -8,13 +8,15 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::{Error, Result, pb};
 use gfs_raft::ReadView;
 use gfs_raft::reports::cluster_version::BEFORE_FILES;
-use gfs_state::lookup::permissions::{self, DataUse};
 use gfs_state::lookup::read;
-use gfs_state::{Applied, Chunk, Command, Form, Rejected};
+use gfs_state::{Applied, Chunk, Command, Form};
 
+use super::AdminService;
 use crate::cluster::{self, KnownReplica};
+use crate::service::CommittedCommand;
+use crate::service::audit::note_lookup_by_id;
+use crate::service::chunk_tokens::read_chunk_page;
 use crate::service::messages::convert;
-use crate::service::{CommittedCommand, Service};
 
 /// Maximum number of chunks looked at by one call.
 const CHECK_MAX: u32 = 1024;
@@ -23,18 +25,18 @@ const ORPHANS_MAX: usize = 1000;
 /// Maximum number of servers that an operator can declare lost in one decision.
 const GIVEN_UP_MAX: usize = 64;
 
-impl Service {
+impl AdminService {
     /// The chunks of a file that are not healthy.
     pub(crate) async fn find_unhealthy_chunks(
         &self,
         request: pb::CheckChunksRequest,
     ) -> Result<pb::CheckChunksReply> {
-        self.leader.require_leadership()?;
+        self.context.require_leadership()?;
         let (file, first, count) = requested_chunk_range(&request);
-        self.note_lookup_by_id("check", file);
+        note_lookup_by_id("check", file);
         let found = |view: &ReadView| read_chunk_page(view, file, first, count);
-        let ((chunk_count, chunks), rev) = self.read_state(None, found).await?;
-        let counted = self.soft.has_all_reports()?;
+        let ((chunk_count, chunks), rev) = self.context.read_state(None, found).await?;
+        let counted = self.context.soft.has_all_reports()?;
         let describe_if_unhealthy = |(index, chunk): &(ChunkIndex, Chunk)| {
             let (health, replicas) = self.health_and_replicas(chunk);
             (!is_healthy_and_undamaged(health, &replicas))
@@ -54,14 +56,14 @@ impl Service {
         &self,
         request: pb::InspectChunkRequest,
     ) -> Result<pb::InspectChunkReply> {
-        let reign = self.leader.require_leadership()?;
+        let reign = self.context.require_leadership()?;
         let handle = ChunkHandle::from_raw(request.handle);
-        let (chunk, rev) = self.read_state(None, |view| read::chunk(view, handle)).await?;
+        let (chunk, rev) = self.context.read_state(None, |view| read::chunk(view, handle)).await?;
         let (health, replicas) = self.health_and_replicas(&chunk);
         let mut asked = Vec::new();
         for piece in replicas.iter().filter(|_| !request.only_reports) {
             let stored = cluster::stored_handle(handle, piece.shard);
-            asked.push(self.parts.servers.inspect_replicas(
+            asked.push(self.context.parts.servers.inspect_replicas(
                 &reign,
                 stored,
                 std::slice::from_ref(&piece.server),
@@ -72,14 +74,14 @@ impl Service {
         for (replica, reply) in checked.replicas.iter_mut().zip(replies) {
             replica.inspected = reply.ok();
         }
-        let passes = self.chunk_tokens_to_inspect(&checked, chunk.version)?;
+        let passes = self.chunks.chunk_tokens_to_inspect(&checked, chunk.version)?;
         Ok(pb::InspectChunkReply {
             chunk: Some(checked),
             rev,
             passes,
             code: chunk.coded().map_or(0, |form| form.code.raw()),
             shards: replicas.iter().filter_map(|piece| piece.shard).map(u32::from).collect(),
-            group_has_shards: self.soft.with(|cluster, _, _| cluster.has_seen_shards()),
+            group_has_shards: self.context.soft.with(|cluster, _, _| cluster.has_seen_shards()),
         })
     }
 
@@ -88,7 +90,7 @@ impl Service {
         &self,
         request: pb::AcceptReplicaRequest,
     ) -> Result<pb::AcceptReplicaReply> {
-        let reign = self.leader.require_leadership()?;
+        let reign = self.context.require_leadership()?;
         let handle = ChunkHandle::from_raw(request.handle);
         let expected_version = ChunkVersion::from_raw(request.version);
         let server = ServerId::from_raw(request.server);
@@ -110,11 +112,11 @@ impl Service {
             }
             Ok((chunk, forgotten))
         };
-        let ((chunk, forgotten), _) = self.read_state(None, members).await?;
+        let ((chunk, forgotten), _) = self.context.read_state(None, members).await?;
         given_up.extend(forgotten);
         // Check the operator's decision only if the chunk still has the version that the operator saw. Otherwise this
         // request is a repeat, or the operator looked at an outdated state.
-        let decisions = &self.parts.decisions;
+        let decisions = &self.context.parts.decisions;
         let shards = if chunk.version != expected_version {
             // A repeat must be the same kind of command.
             if chunk.pending.is_some() { chunk.pending_coded().cloned() } else { chunk.coded().cloned() }
@@ -122,13 +124,13 @@ impl Service {
             decisions.check_decision_among_forms(&reign, &chunk, server, &given_up).await?
         } else {
             if decisions.check_decision_and_is_older(&reign, &chunk, server, &given_up).await? {
-                self.leader.check_cluster_version(BEFORE_FILES)?;
+                self.context.leader.check_cluster_version(BEFORE_FILES)?;
             }
             None
         };
         // Propose the command even if the decision was not checked: if the request is a repeat, the state
         // returns the stored answer.
-        let command = match (shards, self.leader.check_cluster_version(BEFORE_FILES)) {
+        let command = match (shards, self.context.leader.check_cluster_version(BEFORE_FILES)) {
             (Some(coded), _) => {
                 let content = coded.source;
                 let form = Form::Shards { taken_back: coded.servers(), coded };
@@ -137,22 +139,22 @@ impl Service {
             (None, Ok(())) => Command::AcceptOlder { handle, expected_version, server },
             (None, Err(_)) => Command::AcceptReplica { handle, expected_version, server },
         };
-        let (rev, version) = match self.propose_mutation(request.request, command).await.map_err(Error::from)
-        {
-            Ok(CommittedCommand { rev, applied: Applied::Prepared { version } }) => (rev, version),
-            Ok(other) => return Err(convert::unexpected_answer_error(&other.applied)),
-            Err(Error::VersionMismatch { here, .. }) => {
-                return Err(Error::bad_argument(format!(
-                    "{handle} is at {here}, not at {expected_version}: look at it again before you decide"
-                )));
-            }
-            Err(error) => return Err(error),
-        };
+        let (rev, version) =
+            match self.context.propose_mutation(request.request, command).await.map_err(Error::from) {
+                Ok(CommittedCommand { rev, applied: Applied::Prepared { version } }) => (rev, version),
+                Ok(other) => return Err(convert::unexpected_answer_error(&other.applied)),
+                Err(Error::VersionMismatch { here, .. }) => {
+                    return Err(Error::bad_argument(format!(
+                        "{handle} is at {here}, not at {expected_version}: look at it again before you decide"
+                    )));
+                }
+                Err(error) => return Err(error),
+            };
         tracing::warn!(
             %handle, %version, %server, ?given_up,
             "operator accepted a replica that may have lost data"
         );
-        self.parts.decisions.carry_out_decision(&reign, handle, version).await?;
+        self.context.parts.decisions.carry_out_decision(&reign, handle, version).await?;
         Ok(pb::AcceptReplicaReply { version: version.raw(), rev })
     }
 
@@ -161,14 +163,14 @@ impl Service {
         &self,
         request: &pb::ListOrphansRequest,
     ) -> Result<pb::ListOrphansReply> {
-        self.leader.require_leadership()?;
+        self.context.require_leadership()?;
         // Wait until this leader has applied its log. Before that, new chunks would look like orphans.
-        let ((), rev) = self.read_state(None, |_| Ok(())).await?;
-        if !self.soft.has_all_reports()? {
+        let ((), rev) = self.context.read_state(None, |_| Ok(())).await?;
+        if !self.context.soft.has_all_reports()? {
             return Err(Error::unavailable("chunkservers are still reporting their chunks"));
         }
         let from = ChunkHandle::from_raw(request.after.saturating_add(1));
-        let found = self.soft.find_orphans(from, ORPHANS_MAX).await?;
+        let found = self.context.soft.find_orphans(from, ORPHANS_MAX).await?;
         let orphan = |(handle, servers): (ChunkHandle, Vec<ServerId>)| pb::Orphan {
             handle: handle.raw(),
             servers: servers.iter().map(|server| server.raw()).collect(),
@@ -176,33 +178,22 @@ impl Service {
         Ok(pb::ListOrphansReply { orphans: found.into_iter().map(orphan).collect(), rev })
     }
 
-    pub(crate) fn health_and_replicas(&self, chunk: &Chunk) -> (Health, Vec<KnownReplica>) {
-        let replicas = self.soft.with(|cluster, view, now| cluster.known_replicas(chunk, view, now));
+    pub(super) fn health_and_replicas(&self, chunk: &Chunk) -> (Health, Vec<KnownReplica>) {
+        let replicas = self.context.soft.with(|cluster, view, now| cluster.known_replicas(chunk, view, now));
         (cluster::chunk_health(chunk, &replicas), replicas)
     }
 
-    pub(crate) fn describe_checked_chunk(
+    pub(super) fn describe_checked_chunk(
         &self,
         index: ChunkIndex,
         chunk: &Chunk,
         health: Health,
         replicas: &[KnownReplica],
     ) -> pb::CheckedChunk {
-        checked_chunk_message(index, chunk, health, replicas, |server| self.soft.describe_server(server))
+        checked_chunk_message(index, chunk, health, replicas, |server| {
+            self.context.soft.describe_server(server)
+        })
     }
-}
-
-/// The number of chunks of a file, and at most `count` of them.
-pub(crate) fn read_chunk_page(
-    view: &ReadView,
-    file: EntryId,
-    first: ChunkIndex,
-    count: usize,
-) -> Result<(u32, Vec<(ChunkIndex, Chunk)>), Rejected> {
-    Ok((
-        permissions::file_for(view, file, DataUse::Read)?.chunk_count,
-        read::file_chunks(view, file, first, count)?,
-    ))
 }
 
 /// The chunks to check: the file, the first index, and how many at most.

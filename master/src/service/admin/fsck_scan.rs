@@ -12,10 +12,10 @@ use gfs_state::schema::file_versions::{Edition, EditionKey};
 use gfs_state::schema::format;
 use gfs_state::{Chunk, Entry, Place, Rejected, Table, TrashRecord, View};
 
+use super::AdminService;
 use super::fsck::is_healthy_and_undamaged;
 use super::servers::PAGE_TIME;
 use crate::cluster::Cluster;
-use crate::service::Service;
 
 /// Number of chunks that are checked in one step. A step locks the soft state, so heartbeats wait for it.
 const STEP_CHUNKS: usize = 1024;
@@ -220,17 +220,20 @@ fn has_as_few_as_current(view: &dyn View, at: &EditionKey, old: &Entry) -> Resul
     Ok(read::entry(view, id)?.replication <= old.replication)
 }
 
-impl Service {
+impl AdminService {
     /// Checks the chunks from the request's cursor on, and returns the unhealthy or misplaced ones.
-    pub(crate) async fn survey_chunks(&self, request: pb::SurveyRequest) -> Result<pb::SurveyReply> {
-        self.leader.require_leadership()?;
-        let ((), rev) = self.read_state(None, |_| Ok(())).await?;
-        let counted = self.soft.has_all_reports()?;
+    pub(super) async fn survey_chunks(&self, request: pb::SurveyRequest) -> Result<pb::SurveyReply> {
+        self.context.require_leadership()?;
+        let ((), rev) = self.context.read_state(None, |_| Ok(())).await?;
+        let counted = self.context.soft.has_all_reports()?;
         let after = request.after.unwrap_or_default();
         let from = (EntryId::from_raw(after.file), ChunkIndex::from_raw(after.index));
         let scope = SurveyScope::below(EntryId::from_raw(request.directory));
-        let files =
-            scope.top.map(|top| small_trees::files_ever_below(&self.node.view(), top)).transpose()?.flatten();
+        let files = scope
+            .top
+            .map(|top| small_trees::files_ever_below(&self.context.view(), top))
+            .transpose()?
+            .flatten();
         let mut survey = Survey {
             scope,
             files,
@@ -240,10 +243,10 @@ impl Service {
             short_deleted: 0,
             found: Vec::new(),
         };
-        let began = self.environment.clock.moment();
+        let began = self.context.moment();
         while survey.from.is_some() && survey.found.len() < FOUND_MAX {
-            self.soft.with(|cluster, view, now| survey.check_next_chunks(cluster, view, now))?;
-            if self.environment.clock.moment().since(began) >= PAGE_TIME {
+            self.context.soft.with(|cluster, view, now| survey.check_next_chunks(cluster, view, now))?;
+            if self.context.moment().since(began) >= PAGE_TIME {
                 break;
             }
             tokio::task::yield_now().await;

@@ -12,9 +12,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
+use super::AdminService;
 use crate::leader::busy_error;
+use crate::service::Answer;
 use crate::service::audit::note_change;
-use crate::service::{Answer, Service};
 
 /// Maximum number of backup parts, of 1 MiB each, that wait to be sent.
 const PARTS_MAX: usize = 4;
@@ -22,16 +23,16 @@ const PARTS_MAX: usize = 4;
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[gfs_proto::boxed]
-impl pb::masters_server::Masters for Service {
+impl pb::masters_server::Masters for AdminService {
     async fn next_leader(&self, request: Request<pb::NextLeaderRequest>) -> Answer<pb::NextLeaderReply> {
-        let _permit = self.acquire_call_permit()?;
+        let _permit = self.context.acquire_call_permit()?;
         let lost = request.into_inner().instead_of;
         let other_leader = |now: &Leadership| now.leader.clone().map(|(_, at)| at).filter(|at| *at != lost);
         let confirmed = async {
-            let mut leadership = self.node.leadership();
+            let mut leadership = self.context.node.leadership();
             leadership.wait_for(|now| other_leader(now).is_some()).await.map_err(Error::unavailable)?;
             // A master that is cut off may name a former leader, and would draw clients away from the present one.
-            self.node.read_index().await?;
+            self.context.node.read_index().await?;
             Ok::<_, Error>(other_leader(&leadership.borrow()))
         };
         let leader = tokio::time::timeout(NEXT_LEADER_TIMEOUT, confirmed).await.unwrap_or(Ok(None))?;
@@ -39,31 +40,31 @@ impl pb::masters_server::Masters for Service {
     }
 
     async fn promote(&self, request: Request<pb::PromoteMasterRequest>) -> Answer<pb::MastersReply> {
-        self.leader.require_leadership()?;
+        self.context.require_leadership()?;
         let master = MasterId::from_raw(request.into_inner().master);
         note_change(format_args!("promote {master}"));
-        self.node.promote(master).await?;
+        self.context.node.promote(master).await?;
         tracing::info!(master = %master.name(), "an operator gave a master a vote");
-        Ok(Response::new(self.members_reply()))
+        Ok(Response::new(self.context.members_reply()))
     }
 
     async fn remove(&self, request: Request<pb::RemoveMasterRequest>) -> Answer<pb::MastersReply> {
-        self.leader.require_leadership()?;
+        self.context.require_leadership()?;
         let master = MasterId::from_raw(request.into_inner().master);
         note_change(format_args!("remove the master {master}"));
-        self.node.remove(master).await?;
+        self.context.node.remove(master).await?;
         tracing::info!(master = %master.name(), "an operator removed a master");
-        Ok(Response::new(self.members_reply()))
+        Ok(Response::new(self.context.members_reply()))
     }
 
     async fn transfer_leader(
         &self,
         request: Request<pb::TransferLeaderRequest>,
     ) -> Answer<pb::TransferLeaderReply> {
-        self.leader.require_leadership()?;
+        self.context.require_leadership()?;
         let master = MasterId::from_raw(request.into_inner().master);
         note_change(format_args!("hand the leadership to {master}"));
-        let leader = self.node.transfer_leadership_to(master).await?;
+        let leader = self.context.node.transfer_leadership_to(master).await?;
         tracing::info!(master = %master.name(), "an operator chose a new leader");
         Ok(Response::new(pb::TransferLeaderReply { leader }))
     }
@@ -74,12 +75,12 @@ impl pb::masters_server::Masters for Service {
         &self,
         _: Request<pb::BackupRequest>,
     ) -> Answer<<Self as pb::masters_server::Masters>::BackupStream> {
-        self.leader.require_leadership()?;
+        self.context.require_leadership()?;
         let busy = || busy_error("the leader", "another request is reading the whole state");
         let turn = self.hashing.clone().try_acquire_owned().map_err(|_| busy())?;
         note_change("begin a backup");
         let (parts, queue) = mpsc::channel(PARTS_MAX);
-        let node = self.node.clone();
+        let node = self.context.node.clone();
         tokio::spawn(async move {
             let sent = node.send_backup(&parts).await;
             drop(turn);
@@ -89,16 +90,5 @@ impl pb::masters_server::Masters for Service {
             }
         });
         Ok(Response::new(ReceiverStream::new(queue).boxed()))
-    }
-}
-
-impl Service {
-    pub(crate) fn members_reply(&self) -> pb::MastersReply {
-        let members = self.node.membership().into_iter().map(|member| pb::MasterMember {
-            id: member.id.raw(),
-            address: member.address,
-            voter: member.voter,
-        });
-        pb::MastersReply { members: members.collect() }
     }
 }

@@ -1,18 +1,39 @@
 //! Calls of operators.
 //!
-//! May use: `audit`, `messages`.
+//! May use: `audit`, `chunk_tokens`, `context`, `events`, `locks`, `messages`, `traces`, `volumes`.
 
 pub(crate) mod access;
-pub(crate) mod checks;
-pub(crate) mod coding_estimate;
+mod checks;
+mod coding_estimate;
 pub(crate) mod diagnosis;
 pub(crate) mod disks;
-pub(crate) mod explain;
+mod explain;
 pub(crate) mod fsck;
-pub(crate) mod fsck_scan;
-pub(crate) mod masters;
+mod fsck_scan;
+mod masters;
 pub(crate) mod overview;
-pub(crate) mod secure_and_rotate;
-pub(crate) mod servers;
+mod secure_and_rotate;
+mod servers;
 mod space;
-pub(crate) mod status;
+mod status;
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+use crate::service::chunk_tokens::ChunkAccess;
+use crate::service::context::Context;
+
+/// The services `Checks`, `Masters` and `Servers`, and the operators' calls of `Master`.
+pub(crate) struct AdminService {
+    context: Arc<Context>,
+    chunks: Arc<ChunkAccess>,
+    /// Lets only one call at a time read the whole state.
+    hashing: Arc<Semaphore>,
+}
+
+impl AdminService {
+    pub(super) fn new(context: Arc<Context>, chunks: Arc<ChunkAccess>, hashing: Arc<Semaphore>) -> Self {
+        Self { context, chunks, hashing }
+    }
+}

@@ -18,8 +18,9 @@ use gfs_state::admin::access::{self, ca_rotation};
 use gfs_state::schema::access::{AccessChange, AccessSettings, PASS_EPOCHS};
 use gfs_state::schema::command::{ACCESS_LEVEL, KEY_CHANGES_LEVEL};
 
+use super::access::AccessService;
 use crate::access::{LISTED_USERS_MAX, QUESTION_PERIOD_MAX};
-use crate::service::{Service, to_millis};
+use crate::service::to_millis;
 
 /// How long the other masters may take to answer: well below the time that a client waits for the leader.
 const ASK_TIMEOUT: Duration = Duration::from_millis(1200);
@@ -42,15 +43,16 @@ const SILENT_MASTER: &str = "it does not answer: start it, or remove it";
 const OUTDATED_MASTER: &str =
     "it has missed a CA rotation: save `gfs invite master` in the file of its flag --invited FILE";
 
-impl Service {
+impl AccessService {
     /// Calls each other master and shadow at the same time, also those of the volumes.
     async fn ask_other_masters<T, F>(&self, call: impl Fn(Master) -> F) -> Result<Vec<(Member, Result<T>)>>
     where
         F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
-        let others = self.node.membership().into_iter().filter(|member| member.id != self.node.id());
-        let asked = others.chain(self.masters_of_volumes()?).map(|member| {
-            let channel = net::channel(self.environment.net.clone(), &member.address, ASK_TIMEOUT);
+        let others =
+            self.context.node.membership().into_iter().filter(|member| member.id != self.context.node.id());
+        let asked = others.chain(self.volumes.masters_of_volumes()?).map(|member| {
+            let channel = net::channel(self.context.environment.net.clone(), &member.address, ASK_TIMEOUT);
             let answer = channel.map(|channel| tokio::time::timeout(ASK_TIMEOUT, call(Master::new(channel))));
             async move {
                 let answer = async {
@@ -68,19 +70,19 @@ impl Service {
         self.ask_other_masters(ask).await
     }
 
-    pub(crate) async fn prepare_access(&self, request: pb::PrepareAccessRequest) -> Result<u64> {
-        self.require_leader_at_version(ACCESS_LEVEL).await?;
+    pub(super) async fn prepare_access(&self, request: pb::PrepareAccessRequest) -> Result<u64> {
+        self.context.require_leader_at_version(ACCESS_LEVEL).await?;
         let ask = |master: Master| {
             let request = request.clone();
             async move { master.access().find_proof(request).await }
         };
-        let asked_at = self.environment.clock.moment();
+        let asked_at = self.context.moment();
         let others = self.ask_other_masters(ask).await?;
-        let was_slow = self.environment.clock.moment().since(asked_at) >= ASK_TIMEOUT / 2;
+        let was_slow = self.context.moment().since(asked_at) >= ASK_TIMEOUT / 2;
         // Guard prepare_by_stranger: the caller must prove that it can write to a master's data directory, because
         // preparing a cluster decides which servers get certificates.
         let is_proved = request.proof.len() >= PROOF_BYTES_MIN
-            && (proof_path(&self.access.dir, &request.proof).exists()
+            && (proof_path(&self.context.access.dir, &request.proof).exists()
                 || others.iter().any(|(_, reply)| reply.as_ref().is_ok_and(|reply| reply.found)));
         if !is_proved {
             let what = "this is not the directory of a running master of this cluster: give that with --data";
@@ -88,10 +90,10 @@ impl Service {
         }
         let servers = request.servers.iter().map(|server| self.uuid_of_server(ServerId::from_raw(*server)));
         let servers = servers.collect::<Result<_>>()?;
-        if others.is_empty() || self.access.settings()?.is_some() {
+        if others.is_empty() || self.context.access.settings()?.is_some() {
             return self.change_access(prepare_with_new_keys(false, servers)?).await;
         }
-        self.require_leader_at_version(KEY_CHANGES_LEVEL).await?;
+        self.context.require_leader_at_version(KEY_CHANGES_LEVEL).await?;
         if let Some((Member { id, address, .. }, _)) = others.iter().find(|(_, reply)| reply.is_err()) {
             let what = format!("{} at {address} does not answer: start it, or remove it", id.name());
             // Let the caller try again only if that master may just be busy.
@@ -117,7 +119,7 @@ impl Service {
         let change = match settings.coming_authority() {
             Some(_) => AccessChange::DropOldAuthority { pass_root: new_chunk_token_root()? },
             // Guard keys_in_plain: end the plain connections a tick before the lasting key enters the log.
-            None if self.access.gate.note_masters_certified() => {
+            None if self.context.access.gate.note_masters_certified() => {
                 AccessChange::AddAuthority { authority: CertificateAuthority::generate()? }
             }
             None => return Ok(()),
@@ -126,7 +128,7 @@ impl Service {
     }
 
     /// Notes which CAs a program has saved with its token. During a rotation, the new one confirms its user.
-    pub(crate) async fn note_saved_cas(
+    pub(super) async fn note_saved_cas(
         &self,
         origin: &Origin,
         request: &pb::IdentifyRequest,
@@ -138,7 +140,7 @@ impl Service {
             && request.saved_authorities.contains(&authority.to_bytes())
             && self.lacks_confirmation(*token, authority)?
         {
-            match self.leader.require_leadership().map(drop) {
+            match self.context.require_leadership().map(drop) {
                 Ok(()) => {
                     self.change_access(AccessChange::ConfirmAuthority { token: *token, authority }).await?;
                 }
@@ -148,20 +150,20 @@ impl Service {
             }
         }
         let told = settings.authorities.last().map(CertificateAuthority::fingerprint);
-        self.access.programs.lock().record(origin, request, told, self.environment.clock.moment());
+        self.context.access.programs.lock().record(origin, request, told, self.context.moment());
         Ok(())
     }
 
     fn lacks_confirmation(&self, token: Fingerprint, authority: Fingerprint) -> Result<bool> {
-        let view = self.node.view();
+        let view = self.context.view();
         let Some(user) = access::user_with_token(&view, token)? else { return Ok(false) };
         Ok(ca_rotation::lacks_confirmation(&view, &user.name, authority)?)
     }
 
-    pub(crate) async fn access_status(&self) -> Result<pb::AccessStatusReply> {
-        self.leader.require_leadership()?;
-        self.catch_up_with_leader().await?;
-        let settings = self.access.settings()?;
+    pub(super) async fn access_status(&self) -> Result<pb::AccessStatusReply> {
+        self.context.require_leadership()?;
+        self.context.catch_up_with_leader().await?;
+        let settings = self.context.access.settings()?;
         Method::AccessStatus
             .check(&current_call().caller, settings.as_ref().map_or(Mode::Open, |found| found.mode()))?;
         Ok(self.collect_access_status(settings.as_deref()).await?.reply)
@@ -172,8 +174,9 @@ impl Service {
             settings.and_then(|settings| settings.authorities.last()).map(CertificateAuthority::fingerprint);
         let mut status = StatusBuilder { newest, ..StatusBuilder::default() };
         let mut masters = self.reports_of_other_masters().await?;
-        let own = self.node.membership().into_iter().find(|member| member.id == self.node.id());
-        masters.extend(own.map(|member| (member, self.access.report())));
+        let own =
+            self.context.node.membership().into_iter().find(|member| member.id == self.context.node.id());
+        masters.extend(own.map(|member| (member, self.context.access.report())));
         masters.sort_by_key(|(member, _)| member.id);
         for (member, report) in masters {
             let report = report.map_err(|error| match matches!(error, Error::NotLoggedIn { .. }) {
@@ -183,16 +186,16 @@ impl Service {
             status.add_server(member.id.to_string(), member.address, report, 0);
         }
         if let Some(authority) = settings.and_then(AccessSettings::coming_authority) {
-            let view = self.node.view();
+            let view = self.context.view();
             status.outdated_users.extend(ca_rotation::unconfirmed_users(&view, authority, LISTED_USERS_MAX)?);
             view.check()?;
         }
-        let now = self.environment.clock.moment();
+        let now = self.context.moment();
         let is_renewing = settings.is_some_and(|settings| settings.authorities.len() > 1);
-        for server in self.server_statuses()? {
+        for server in self.context.server_statuses()? {
             let id = ServerId::from_raw(server.id);
-            let keys = access::server_keys(&self.node.view(), self.uuid_of_server(id)?)?;
-            let last = self.access.reports.lock().get(&id).cloned();
+            let keys = access::server_keys(&self.context.view(), self.uuid_of_server(id)?)?;
+            let last = self.context.access.reports.lock().get(&id).cloned();
             let age_ms = last.as_ref().map_or(0, |(_, at)| to_millis(now.since(*at)));
             let report = match last {
                 None if server.alive => Err("it runs an older release: upgrade it"),
@@ -219,11 +222,11 @@ impl Service {
             mode: settings.map_or(Mode::Open, AccessSettings::mode).to_wire(),
             open_metrics: settings.is_some_and(|settings| settings.open_metrics),
             plain_data: settings.is_some_and(|settings| settings.plain_data),
-            contact: Some(self.access.contact(settings)),
+            contact: Some(self.context.access.contact(settings)),
             servers: status.servers,
             strangers,
             outdated_users: status.outdated_users.into_iter().collect(),
-            share_links_are_off: gfs_state::lookup::share_links::are_turned_off(&self.node.view()),
+            share_links_are_off: gfs_state::lookup::share_links::are_turned_off(&self.context.view()),
         };
         Ok(Status { reply, uninformed_user: status.uninformed_users.pop_first() })
     }
@@ -240,7 +243,7 @@ impl Service {
             return Ok(());
         }
         let Status { reply: status, uninformed_user } = self.collect_access_status(Some(settings)).await?;
-        let age = self.environment.clock.wall().since(settings.newest_authority_at);
+        let age = self.context.wall().since(settings.newest_authority_at);
         let name =
             |server: &pb::ServerAccess| format!("{} at {}", shorten_server_id(&server.name), server.address);
         let refuse = |names: Vec<String>, flag: &str| {
@@ -281,7 +284,7 @@ impl Service {
     }
 
     /// Converts an operator's request to a change.
-    pub(crate) async fn check_access_change(
+    pub(super) async fn check_access_change(
         &self,
         request: pb::ChangeAccessRequest,
         settings: &AccessSettings,
@@ -323,22 +326,22 @@ impl Service {
     /// Puts the state's access settings into effect on this master. On the root group's leader, also raises the chunk
     /// access token epoch when due, and drops the old CA a month after a new one was added.
     pub(crate) async fn tick_access(&self) -> Result<()> {
-        self.access.follow_state().await?;
-        let Some(settings) = self.access.settings()? else { return Ok(()) };
-        if !self.group()?.is_root() {
+        self.context.access.follow_state().await?;
+        let Some(settings) = self.context.access.settings()? else { return Ok(()) };
+        if !self.context.group()?.is_root() {
             return Ok(());
         }
-        if settings.is_temporary() && self.leader.require_leadership().is_ok() {
+        if settings.is_temporary() && self.context.require_leadership().is_ok() {
             return self.replace_temporary_ca(&settings).await;
         }
-        if self.access.age_of_chunk_token_epoch(settings.pass_epoch) < CHUNK_TOKEN_EPOCH
-            || self.leader.require_leadership().is_err()
+        if self.context.access.age_of_chunk_token_epoch(settings.pass_epoch) < CHUNK_TOKEN_EPOCH
+            || self.context.require_leadership().is_err()
         {
             return Ok(());
         }
         self.change_access(AccessChange::RaisePassEpoch { by: 1 }).await?;
         if settings.authorities.len() > 1
-            && self.environment.clock.wall().since(settings.newest_authority_at) > LIFETIME
+            && self.context.wall().since(settings.newest_authority_at) > LIFETIME
         {
             let status = self.collect_access_status(Some(&settings)).await?.reply;
             if status.servers.iter().all(|server| server.problem.is_empty()) {

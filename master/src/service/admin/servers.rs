@@ -14,9 +14,10 @@ use gfs_state::lookup::read;
 use gfs_state::{Chunk, Command, Rejected, Server, View};
 use tonic::{Request, Response};
 
+use super::AdminService;
 use crate::cluster::{Cluster, DrainProgress, RackCheck, SILENCE, copies_goal, servers_goal};
 use crate::leader::busy_error;
-use crate::service::{Answer, Service};
+use crate::service::Answer;
 
 /// Number of chunks that are checked in one step. A step locks the soft state, so heartbeats wait for it.
 const STEP_CHUNKS: usize = 512;
@@ -37,13 +38,13 @@ const REPAIR_RATE_MIN: u64 = 1_000_000;
 const FILES_MAX: usize = 1000;
 
 #[gfs_proto::boxed]
-impl pb::servers_server::Servers for Service {
+impl pb::servers_server::Servers for AdminService {
     async fn list(&self, _: Request<pb::ListServersRequest>) -> Answer<pb::ListServersReply> {
-        self.leader.require_leadership()?;
-        let (lost_after_ms, rev) = self.read_state(None, |view| read::lost_after_ms(view)).await?;
-        let is_complete = self.soft.has_all_reports()?;
-        let statuses = self.server_statuses()?;
-        let servers = self.soft.with(|cluster, view, now| {
+        self.context.require_leadership()?;
+        let (lost_after_ms, rev) = self.context.read_state(None, |view| read::lost_after_ms(view)).await?;
+        let is_complete = self.context.soft.has_all_reports()?;
+        let statuses = self.context.server_statuses()?;
+        let servers = self.context.soft.with(|cluster, view, now| {
             cluster.load_server_plans(view, now);
             let cluster = &*cluster;
             let listed = |status: pb::ServerStatus| {
@@ -66,20 +67,20 @@ impl pb::servers_server::Servers for Service {
 
     async fn drain(&self, request: Request<pb::DrainRequest>) -> Answer<pb::RevReply> {
         let pb::DrainRequest { server, cancel } = request.into_inner();
-        let reign = self.leader.require_leadership()?;
+        let reign = self.context.require_leadership()?;
         let server = ServerId::from_raw(server);
-        let _turn = self.parts.server_plans.lock().await;
+        let _turn = self.context.parts.server_plans.lock().await;
         let known = self.require_server(server).await?;
         if !cancel && !known.plans.drains {
             self.check_room_for_drain(server).await?;
         }
         // A volume only checks its own chunks. The drain comes with the next update.
-        if !self.group()?.is_root() {
-            return Ok(Response::new(pb::RevReply { rev: self.node.applied_index().raw() }));
+        if !self.context.group()?.is_root() {
+            return Ok(Response::new(pb::RevReply { rev: self.context.node.applied_index().raw() }));
         }
         let command = Command::PlanServer { server, drains: Some(!cancel), maintenance_until: None };
-        let rev = within_term(reign.term, self.propose(None, 0, command)).await?.rev;
-        self.soft.with(|cluster, view, now| cluster.load_server_plans(view, now));
+        let rev = within_term(reign.term, self.context.commit(command)).await?.rev;
+        self.context.soft.with(|cluster, view, now| cluster.load_server_plans(view, now));
         if cancel {
             tracing::info!(%server, "an operator cancelled a drain");
         } else {
@@ -94,15 +95,18 @@ impl pb::servers_server::Servers for Service {
         if duration > MAINTENANCE_MAX {
             return Err(Error::bad_argument("maintenance can last 30 days at most").into());
         }
-        self.leader.require_leadership()?;
+        self.context.require_leadership()?;
         let server = ServerId::from_raw(server);
-        let _turn = self.parts.server_plans.lock().await;
+        let _turn = self.context.parts.server_plans.lock().await;
         self.require_server(server).await?;
-        let until =
-            if duration.is_zero() { UnixMs::default() } else { self.node.date().await.plus(duration) };
+        let until = if duration.is_zero() {
+            UnixMs::default()
+        } else {
+            self.context.node.date().await.plus(duration)
+        };
         let command = Command::PlanServer { server, drains: None, maintenance_until: Some(until) };
-        let rev = self.propose(None, 0, command).await?.rev;
-        self.soft.with(|cluster, view, now| cluster.load_server_plans(view, now));
+        let rev = self.context.commit(command).await?.rev;
+        self.context.soft.with(|cluster, view, now| cluster.load_server_plans(view, now));
         if duration.is_zero() {
             tracing::info!(%server, "an operator ended the maintenance of a chunkserver");
         } else {
@@ -119,8 +123,8 @@ impl pb::servers_server::Servers for Service {
             )
             .into());
         }
-        self.leader.require_leadership()?;
-        let rev = self.propose(None, 0, Command::SetLostAfter { lost_after_ms }).await?.rev;
+        self.context.require_leadership()?;
+        let rev = self.context.commit(Command::SetLostAfter { lost_after_ms }).await?.rev;
         tracing::info!(lost_after_ms, "an operator set when a silent chunkserver counts as lost");
         Ok(Response::new(pb::RevReply { rev }))
     }
@@ -130,22 +134,22 @@ impl pb::servers_server::Servers for Service {
         if bytes_per_second < REPAIR_RATE_MIN {
             return Err(Error::bad_argument("the repair rate must be at least 1 MB per second").into());
         }
-        self.leader.require_leadership()?;
-        let rev = self.propose(None, 0, Command::SetRepairRate { bytes_per_second }).await?.rev;
+        self.context.require_leadership()?;
+        let rev = self.context.commit(Command::SetRepairRate { bytes_per_second }).await?.rev;
         tracing::info!(bytes_per_second, "an operator set the speed of repairs");
         Ok(Response::new(pb::RevReply { rev }))
     }
 
     async fn check_stop(&self, request: Request<pb::CheckStopRequest>) -> Answer<pb::CheckStopReply> {
         let request = request.into_inner();
-        self.leader.require_leadership()?;
+        self.context.require_leadership()?;
         let stopped: BTreeSet<ServerId> = request.servers.iter().copied().map(ServerId::from_raw).collect();
         if request.from.unwrap_or(0) == 0 {
             for server in &stopped {
                 self.require_server(*server).await?;
             }
         }
-        if !self.soft.has_all_reports()? {
+        if !self.context.soft.has_all_reports()? {
             return Err(busy_error("the leader", "replicas are still being counted").into());
         }
         let enough = if request.enough == 0 { u32::MAX } else { request.enough };
@@ -159,7 +163,7 @@ impl pb::servers_server::Servers for Service {
             .visit_chunks_on(&stopped, from, request.from.map(|_| PAGE_TIME), visit)
             .await?
             .map(ChunkHandle::raw);
-        let (files, rev) = self.read_state(None, |view| affected.files_with_paths(view)).await?;
+        let (files, rev) = self.context.read_state(None, |view| affected.files_with_paths(view)).await?;
         let AffectedChunks { unreadable, below, more, .. } = affected;
         Ok(Response::new(pb::CheckStopReply { unreadable, below, files, more, rev, next }))
     }
@@ -274,9 +278,9 @@ impl AffectedChunks {
     }
 }
 
-impl Service {
+impl AdminService {
     /// What operators have planned for a chunkserver. `is_complete` says whether all replicas are counted.
-    pub(crate) fn plan_status(
+    pub(super) fn plan_status(
         &self,
         cluster: &Cluster,
         view: &dyn View,
@@ -290,7 +294,7 @@ impl Service {
             Some(DrainProgress::Left(_) | DrainProgress::Counting) | None => None,
         };
         let plans = read::server(view, server).ok().flatten().map(|row| row.plans).unwrap_or_default();
-        let maintenance_ms = plans.maintenance_until.map(|until| self.millis_until(until));
+        let maintenance_ms = plans.maintenance_until.map(|until| self.context.millis_until(until));
         let chunk_bytes = read::settings(view).map(|settings| settings.chunk_bytes.raw()).unwrap_or_default();
         let waits_for = chunks_left.and_then(|_| cluster.drain_obstacle(server, chunk_bytes, now));
         let is_stopped = chunks_left.is_some_and(|left| left > 0) && are_deletions_stopped(view);
@@ -300,15 +304,15 @@ impl Service {
     }
 
     /// Fails if the server is unknown or was removed.
-    pub(crate) async fn require_server(&self, server: ServerId) -> Result<Server> {
-        let (row, _) = self.read_state(None, |view| read::server(view, server)).await?;
+    pub(super) async fn require_server(&self, server: ServerId) -> Result<Server> {
+        let (row, _) = self.context.read_state(None, |view| read::server(view, server)).await?;
         let row = row.filter(|row| !row.is_forgotten());
         row.ok_or_else(|| Error::NotFound { what: format!("chunkserver {server}") })
     }
 
     /// Refuses to drain a server if the other servers have no room for its replicas, or too few racks for its shards.
     pub(super) async fn check_room_for_drain(&self, server: ServerId) -> Result<()> {
-        let (others, size, excess, mut free_space) = self.soft.with(|cluster, view, now| {
+        let (others, size, excess, mut free_space) = self.context.soft.with(|cluster, view, now| {
             let Some(known) = cluster.server(server).filter(|known| known.is_alive(now)) else {
                 return Err(Error::bad_argument(format!(
                     "{server} is silent: start it, or remove it with `gfs server forget {server}`"
@@ -324,9 +328,9 @@ impl Service {
         })?;
         let (mut wanted, mut pieces) = (0, "replicas");
         let mut drained: BTreeSet<_> =
-            self.soft.with(|cluster, _, _| cluster.plans.drains().keys().copied().collect());
+            self.context.soft.with(|cluster, _, _| cluster.drains().keys().copied().collect());
         drained.insert(server);
-        let mut racks = self.soft.with(|cluster, _, now| RackCheck::new(cluster, server, now));
+        let mut racks = self.context.soft.with(|cluster, _, now| RackCheck::new(cluster, server, now));
         // Chunks that there is no time for count only in the totals. The drain tells if one of them finds no room.
         let rest = self
             .visit_chunks_on(&drained, ChunkHandle::default(), Some(DRAIN_CHECK_TIME), |cluster, chunk, _| {
@@ -360,7 +364,7 @@ impl Service {
                 "{server} has {mib} MiB more than fits on the other chunkservers; servers of this size to add: {count}"
             )));
         }
-        racks.check_accepted(&self.node.view())
+        racks.check_accepted(&self.context.view())
     }
 
     /// Calls `visit` for the confirmed chunks of some servers, and perhaps others. Works in steps, so that heartbeats don't
@@ -372,9 +376,9 @@ impl Service {
         time_limit: Option<Duration>,
         mut visit: impl FnMut(&Cluster, &Chunk, Moment),
     ) -> Result<Option<ChunkHandle>> {
-        let began = self.environment.clock.moment();
+        let began = self.context.moment();
         loop {
-            let handles = self.soft.with(|cluster, view, now| {
+            let handles = self.context.soft.with(|cluster, view, now| {
                 let (handles, chunks) = if servers.len() > MERGED_SERVERS_MAX {
                     let chunks = read::chunks(view, from, STEP_CHUNKS)?.items;
                     (chunks.iter().map(|chunk| chunk.handle).collect::<Vec<_>>(), chunks)
@@ -391,7 +395,7 @@ impl Service {
                 return Ok(None);
             };
             from = ChunkHandle::from_raw(next);
-            if time_limit.is_some_and(|limit| self.environment.clock.moment().since(began) >= limit) {
+            if time_limit.is_some_and(|limit| self.context.moment().since(began) >= limit) {
                 return Ok(Some(from));
             }
             tokio::task::yield_now().await;

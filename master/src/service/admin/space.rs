@@ -1,23 +1,18 @@
 //! Tells what the space of the chunkservers is used for, and who keeps deleted files open.
 
-use gfs_proto::id::ClientId;
 use gfs_proto::{Result, pb};
-use gfs_state::lookup::holders::open_holders;
-use gfs_state::{Entry, View};
 
+use super::overview::OverviewService;
 use super::servers::PAGE_TIME;
-use crate::service::{Service, to_millis};
+use crate::service::to_millis;
 
-/// Maximum number of holders that are named for one file.
-const HOLDERS_MAX: usize = 3;
-
-impl Service {
+impl OverviewService {
     /// Counts anew if that takes only a moment. Otherwise the count goes on in the background.
-    pub(crate) async fn space_usage(&self) -> Result<pb::SpaceUsage> {
-        self.leader.require_leadership()?;
-        self.read_state(None, |_| Ok(())).await?;
-        let (duties, clock) = (self.leader.duties(), &self.environment.clock);
-        if self.soft.has_all_reports()? {
+    pub(super) async fn space_usage(&self) -> Result<pb::SpaceUsage> {
+        self.context.require_leadership()?;
+        self.context.read_state(None, |_| Ok(())).await?;
+        let (duties, clock) = (self.context.leader.duties(), &self.context.environment.clock);
+        if self.context.soft.has_all_reports()? {
             duties.space.request();
         }
         let began = clock.moment();
@@ -31,23 +26,9 @@ impl Service {
         (usage.trash_bytes, usage.waiting_bytes) = (totals.trash_bytes, totals.waiting_bytes);
         for (session, bytes) in totals.holders {
             let mut holder = pb::SpaceHolder::default();
-            (holder.name, holder.bytes) = (self.name_of_session(session), bytes);
+            (holder.name, holder.bytes) = (self.traces.name_of_session(session), bytes);
             usage.holders.push(holder);
         }
         Ok(usage)
-    }
-
-    pub(crate) fn holder_names(&self, view: &dyn View, file: &Entry) -> Vec<String> {
-        let sessions = open_holders(view, file, HOLDERS_MAX).unwrap_or_default();
-        sessions.into_iter().map(|session| self.name_of_session(session)).collect()
-    }
-
-    fn name_of_session(&self, session: ClientId) -> String {
-        let mut reports = self.reporting_interfaces().into_iter().map(|interface| interface.report);
-        let found = reports.find(|report| report.session == session.raw());
-        found.map_or_else(
-            || format!("the session {session}"),
-            |report| format!("{} {}", report.kind, report.name),
-        )
     }
 }

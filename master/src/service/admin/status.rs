@@ -12,11 +12,12 @@ use gfs_state::lookup::read;
 use gfs_state::schema::command::LEVEL;
 use gfs_state::{Chunk, Command, Rejected};
 
-use super::fsck::read_chunk_page;
+use super::AdminService;
 use super::servers::PAGE_TIME;
 use crate::cluster::Obstacle;
 use crate::leader::busy_error;
-use crate::service::{Service, to_millis};
+use crate::service::chunk_tokens::read_chunk_page;
+use crate::service::to_millis;
 
 /// A new leader counts all chunks, in steps. One status call does at most this many steps.
 const COUNT_STEPS_MAX: u32 = 256;
@@ -29,34 +30,36 @@ const MISPLACED_PAGE_MAX: u32 = 1024;
 /// Number of unreadable chunks that are checked at a time for a last replica on a server that is to be removed.
 const SEARCH_PAGE: usize = 10_000;
 
-impl Service {
+impl AdminService {
     pub(crate) async fn status_reply(&self) -> Result<pb::ClusterStatusReply> {
-        self.leader.require_leadership()?;
-        let (counters, rev) = self.read_state(None, |view| read::counters(view)).await?;
-        let leadership = self.node.leadership().borrow().clone();
-        let settings = read::settings(&self.node.view())?;
+        self.context.require_leadership()?;
+        let (counters, rev) = self.context.read_state(None, |view| read::counters(view)).await?;
+        let leadership = self.context.node.leadership().borrow().clone();
+        let settings = read::settings(&self.context.view())?;
         // Promise P9: count replicas from the servers' reports, never from the configuration.
-        let mut counted = self.soft.with(|cluster, _, _| cluster.is_counted());
+        let mut counted = self.context.soft.with(|cluster, _, _| cluster.is_counted());
         // In a large cluster the count takes too long to wait for, and its steps need pauses.
-        let steps = if self.soft.with(|cluster, _, _| cluster.is_crowded()) { 0 } else { COUNT_STEPS_MAX };
-        let began = self.environment.clock.moment();
+        let steps =
+            if self.context.soft.with(|cluster, _, _| cluster.is_crowded()) { 0 } else { COUNT_STEPS_MAX };
+        let began = self.context.moment();
         for _ in 0..steps {
-            counted = self.soft.with(|cluster, view, now| cluster.advance_first_scan(view, now));
-            if counted || self.environment.clock.moment().since(began) >= PAGE_TIME {
+            counted = self.context.soft.with(|cluster, view, now| cluster.advance_first_scan(view, now));
+            if counted || self.context.moment().since(began) >= PAGE_TIME {
                 break;
             }
             tokio::task::yield_now().await;
         }
-        let counted = counted && self.soft.has_all_reports()?;
-        let (below, without) = self.soft.with(|cluster, _, _| {
-            (cluster.counted.weak_chunks().len(), cluster.counted.unreadable_chunks().len())
-        });
+        let counted = counted && self.context.soft.has_all_reports()?;
+        let (below, without) = self
+            .context
+            .soft
+            .with(|cluster, _, _| (cluster.weak_chunks().len(), cluster.unreadable_chunks().len()));
         Ok(pb::ClusterStatusReply {
-            cluster: self.node.cluster().to_string(),
+            cluster: self.context.node.cluster().to_string(),
             term: leadership.term.raw(),
             leader: leadership.leader.map(|(_, address)| address).unwrap_or_default(),
             masters: self.master_statuses(),
-            servers: self.server_statuses()?,
+            servers: self.context.server_statuses()?,
             chunks: counters.chunks,
             chunks_below_goal: below as u64,
             chunks_without_replica: without as u64,
@@ -72,22 +75,23 @@ impl Service {
     pub(crate) async fn details_reply(&self) -> Result<pb::ClusterDetailsReply> {
         let status = self.status_reply().await?;
         let status_counted = status.counted;
-        let now = self.environment.clock.wall();
-        let (trash_entries, trash_more) = read::count_restorable(&self.node.view(), now, TRASH_COUNTED_MAX)?;
+        let now = self.context.wall();
+        let (trash_entries, trash_more) =
+            read::count_restorable(&self.context.view(), now, TRASH_COUNTED_MAX)?;
         let masters = self.master_details(&status.masters);
-        let ever_admitted = read::masters(&self.node.view())?.into_iter().map(|row| row.master.raw());
+        let ever_admitted = read::masters(&self.context.view())?.into_iter().map(|row| row.master.raw());
         let former_masters =
             ever_admitted.filter(|id| masters.iter().all(|master| master.id != *id)).collect();
         let version_held = masters.iter().any(|master| master.holds);
         let (version, min_replicas, repair_bytes_per_second) = {
-            let view = self.node.view();
+            let view = self.context.view();
             (read::cluster_level(&view)?, read::min_replicas(&view)?, read::repair_rate(&view)?)
         };
-        let sums = read::directory_sums(&self.node.view(), EntryId::ROOT)?;
-        let progress = self.leader.duties().rebalance_progress();
-        let date_ahead = read::clock(&self.node.view())?.since(now);
-        let chunk_bytes = read::settings(&self.node.view())?.chunk_bytes.raw();
-        let (servers, misplaced, unplaceable, servers_full) = self.soft.with(|cluster, view, now| {
+        let sums = read::directory_sums(&self.context.view(), EntryId::ROOT)?;
+        let progress = self.context.leader.duties().rebalance_progress();
+        let date_ahead = read::clock(&self.context.view())?.since(now);
+        let chunk_bytes = read::settings(&self.context.view())?.chunk_bytes.raw();
+        let (servers, misplaced, unplaceable, servers_full) = self.context.soft.with(|cluster, view, now| {
             cluster.load_server_plans(view, now);
             let cluster = &*cluster;
             let details = |status: &pb::ServerStatus| {
@@ -133,7 +137,7 @@ impl Service {
             uneven_bytes: progress.map(|progress| progress.left_bytes),
             uneven_ms: progress.and_then(|progress| progress.left_time).map(to_millis),
             repair_bytes_per_second,
-            trash_bytes: self.leader.duties().trash_bytes(),
+            trash_bytes: self.context.leader.duties().trash_bytes(),
             date_ahead_ms: to_millis(date_ahead),
             chunks_without_place: unplaceable,
             servers_full,
@@ -147,14 +151,15 @@ impl Service {
     /// What each master has reported about its release.
     fn master_details(&self, masters: &[pb::MasterStatus]) -> Vec<pb::MasterDetails> {
         let details = masters.iter().map(|master| {
-            let reported = self.node.version_report_of(MasterId::from_raw(master.id)).unwrap_or_default();
+            let reported =
+                self.context.node.version_report_of(MasterId::from_raw(master.id)).unwrap_or_default();
             pb::MasterDetails {
                 id: master.id,
                 silent_ms: self.time_since_last_answer(master.id).map(to_millis),
                 release: reported.release,
                 version_known: reported.level,
                 holds: reported.holds,
-                disk_hangs: self.node.disk_hangs_for(MasterId::from_raw(master.id)).is_some(),
+                disk_hangs: self.context.node.disk_hangs_for(MasterId::from_raw(master.id)).is_some(),
             }
         });
         details.collect()
@@ -162,17 +167,17 @@ impl Service {
 
     /// Time since a master last answered this leader; `None` if it never has.
     fn time_since_last_answer(&self, master: u64) -> Option<Duration> {
-        if master == self.node.id().raw() {
+        if master == self.context.node.id().raw() {
             return Some(Duration::ZERO);
         }
-        let silences = self.node.times_since_answer();
+        let silences = self.context.node.times_since_answer();
         silences.into_iter().find(|(id, _)| id.raw() == master).map(|(_, silence)| silence)
     }
 
     fn master_statuses(&self) -> Vec<pb::MasterStatus> {
-        let lags = self.node.replication_lags();
-        let own = self.node.id();
-        let leads = self.leader.require_leadership().is_ok();
+        let lags = self.context.node.replication_lags();
+        let own = self.context.node.id();
+        let leads = self.context.require_leadership().is_ok();
         // The lag of a silent master is unknown, because its last known log position is outdated.
         let is_heard =
             |id: u64| self.time_since_last_answer(id).is_some_and(|silence| silence < MASTER_SILENCE);
@@ -183,32 +188,11 @@ impl Service {
         let status = |member: Member| pb::MasterStatus {
             id: member.id.raw(),
             lag: lag(member.id),
-            free_bytes: self.node.free_bytes(member.id),
+            free_bytes: self.context.node.free_bytes(member.id),
             address: member.address,
-            voter: self.node.is_voter(member.id),
+            voter: self.context.node.is_voter(member.id),
         };
-        self.node.membership().into_iter().map(status).collect()
-    }
-
-    pub(crate) fn server_statuses(&self) -> Result<Vec<pb::ServerStatus>> {
-        self.soft.with(|cluster, view, now| {
-            let status = |row: gfs_state::Server| {
-                let known = cluster.server(row.server);
-                pb::ServerStatus {
-                    id: row.server.raw(),
-                    address: known.map_or(row.address, |known| known.address.clone()),
-                    rack: known.map_or(row.rack, |known| known.rack.clone()),
-                    alive: known.is_some_and(|known| known.is_alive(now)),
-                    last_heartbeat_ms: known.map_or(u64::MAX, |known| to_millis(now.since(known.last_heard))),
-                    chunks: known.map_or(0, |known| known.replicas.len() as u64),
-                    total_bytes: known.map_or(0, |known| known.space.total_bytes),
-                    free_bytes: known.map_or(0, |known| known.space.free_bytes),
-                    used_bytes: known.map_or(0, |known| known.space.used_bytes),
-                }
-            };
-            let listed = read::servers(view)?.into_iter().filter(|row| !row.is_forgotten());
-            Ok(listed.map(status).collect())
-        })
+        self.context.node.membership().into_iter().map(status).collect()
     }
 
     /// The chunks of a file that are in fewer racks than they could be.
@@ -216,19 +200,19 @@ impl Service {
         &self,
         request: pb::MisplacedChunksRequest,
     ) -> Result<pb::MisplacedChunksReply> {
-        self.leader.require_leadership()?;
+        self.context.require_leadership()?;
         let file = EntryId::from_raw(request.file);
         let first = ChunkIndex::from_raw(request.first);
         let count = request.count.clamp(1, MISPLACED_PAGE_MAX) as usize;
         let found = |view: &ReadView| read_chunk_page(view, file, first, count);
-        let ((chunk_count, chunks), rev) = self.read_state(None, found).await?;
+        let ((chunk_count, chunks), rev) = self.context.read_state(None, found).await?;
         let is_misplaced = |(_, chunk): &&(ChunkIndex, Chunk)| {
-            self.soft.with(|cluster, _, _| cluster.misplaced.misplaced_chunks().contains_key(&chunk.handle))
+            self.context.soft.with(|cluster, _, _| cluster.misplaced_chunks().contains_key(&chunk.handle))
         };
         let misplaced = |(index, chunk): &(ChunkIndex, Chunk)| pb::MisplacedChunk {
             index: index.raw(),
             handle: chunk.handle.raw(),
-            replicas: chunk.members.iter().map(|server| self.soft.describe_server(*server)).collect(),
+            replicas: chunk.members.iter().map(|server| self.context.soft.describe_server(*server)).collect(),
         };
         Ok(pb::MisplacedChunksReply {
             chunks: chunks.iter().filter(is_misplaced).map(misplaced).collect(),
@@ -241,10 +225,10 @@ impl Service {
     /// Removes a lost chunkserver from the cluster. The state keeps the server without an address: chunks may
     /// still name it, and it gets its old id if it returns.
     pub(crate) async fn forget_lost_server(&self, request: pb::ForgetServerRequest) -> Result<pb::RevReply> {
-        let reign = self.leader.require_leadership()?;
+        let reign = self.context.require_leadership()?;
         let id = ServerId::from_raw(request.server);
         let row = self.require_server(id).await?;
-        let check_is_away = || match self.soft.with(|cluster, _, now| cluster.servers.is_alive(id, now)) {
+        let check_is_away = || match self.context.soft.with(|cluster, _, now| cluster.is_alive(id, now)) {
             true => Err(Error::bad_argument(format!("{id} is alive: stop it first"))),
             false => Ok(()),
         };
@@ -255,22 +239,22 @@ impl Service {
             check_is_away()?;
         }
         // A volume only checks its own chunks. The change comes with the next update.
-        if !self.group()?.is_root() {
-            return Ok(pb::RevReply { rev: self.node.applied_index().raw() });
+        if !self.context.group()?.is_root() {
+            return Ok(pb::RevReply { rev: self.context.node.applied_index().raw() });
         }
         let command = Command::RegisterServer { uuid: row.uuid, address: String::new(), rack: row.rack };
-        let rev = within_term(reign.term, self.propose(None, 0, command)).await?.rev;
+        let rev = within_term(reign.term, self.context.commit(command)).await?.rev;
         tracing::warn!(server = %id, address = row.address, "removed a lost chunkserver");
         Ok(pb::RevReply { rev })
     }
 
     /// Refuses to remove a server that may have the last replica of a chunk.
     async fn check_has_no_last_replica(&self, id: ServerId) -> Result<()> {
-        if !self.soft.has_all_reports()? {
+        if !self.context.soft.has_all_reports()? {
             return Err(busy_error("the leader", "replicas are still being counted"));
         }
         let unreadable_from = |from: ChunkHandle| -> Vec<ChunkHandle> {
-            self.soft.with(|cluster, _, _| {
+            self.context.soft.with(|cluster, _, _| {
                 cluster
                     .counted
                     .unreadable_chunks()
@@ -280,7 +264,7 @@ impl Service {
                     .collect()
             })
         };
-        let may_have = |handle: ChunkHandle| match read::chunk(&self.node.view(), handle) {
+        let may_have = |handle: ChunkHandle| match read::chunk(&self.context.view(), handle) {
             Ok(chunk) => chunk.members.contains(&id),
             Err(error) => !matches!(error, Rejected::NoSuchChunk { .. }),
         };

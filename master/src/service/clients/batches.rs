@@ -5,11 +5,13 @@ use gfs_proto::{Error, Result, pb};
 use gfs_state::{Applied, Command, Entry, Framed};
 use tonic::Status;
 
+use super::FileService;
+use crate::service::CommittedCommand;
+use crate::service::context::Context;
 use crate::service::messages::convert::{self, trace_of_part};
-use crate::service::{CommittedCommand, Service};
 
 /// Writes the audit line of one part. The result has the index of the log entry.
-type AuditPart<Part> = fn(&Service, &Part, Option<TraceId>, Result<u64, &Error>);
+type AuditPart<Part> = fn(&Context, &Part, Option<TraceId>, Result<u64, &Error>);
 
 pub(super) struct CommittedBatch {
     rev: u64,
@@ -24,7 +26,7 @@ impl CommittedBatch {
     }
 }
 
-impl Service {
+impl FileService {
     /// Proposes a command that consists of `parts`. A part that is left out gets no audit line: the client sends it
     /// again alone.
     pub(super) async fn propose_batch<Part>(
@@ -36,8 +38,8 @@ impl Service {
         audit: AuditPart<Part>,
     ) -> Result<CommittedBatch, Status> {
         let error = Error::unavailable("the caller has left");
-        let mut unaudited = UnauditedParts { service: self, parts, trails, audit, error };
-        let committed = self.propose_mutation(request, command).await;
+        let mut unaudited = UnauditedParts { context: &self.context, parts, trails, audit, error };
+        let committed = self.context.propose_mutation(request, command).await;
         let CommittedCommand { rev, applied } =
             committed.inspect_err(|refusal| unaudited.error = refusal.error().clone())?;
         let Applied::Published { files: entries } = applied else {
@@ -46,7 +48,7 @@ impl Service {
         unaudited.parts = &[];
         for (at, (part, entry)) in parts.iter().zip(&entries).enumerate() {
             if entry.is_some() {
-                audit(self, part, trace_of_part(trails, at), Ok(rev));
+                audit(&self.context, part, trace_of_part(trails, at), Ok(rev));
             }
         }
         Ok(CommittedBatch { rev, entries })
@@ -56,7 +58,7 @@ impl Service {
 /// Parts whose command was proposed. Unless it succeeds, the audit log gets their lines when this is dropped, also if
 /// the caller has disconnected.
 struct UnauditedParts<'a, Part> {
-    service: &'a Service,
+    context: &'a Context,
     parts: &'a [Part],
     trails: &'a [u64],
     audit: AuditPart<Part>,
@@ -66,7 +68,7 @@ struct UnauditedParts<'a, Part> {
 impl<Part> Drop for UnauditedParts<'_, Part> {
     fn drop(&mut self) {
         for (at, part) in self.parts.iter().enumerate() {
-            (self.audit)(self.service, part, trace_of_part(self.trails, at), Err(&self.error));
+            (self.audit)(self.context, part, trace_of_part(self.trails, at), Err(&self.error));
         }
     }
 }

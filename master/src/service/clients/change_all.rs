@@ -5,23 +5,25 @@ use gfs_state::schema::command::CHANGE_ALL_LEVEL;
 use gfs_state::{AttributeChange, Command, Framed};
 use tonic::Response;
 
+use super::FileService;
 use super::files::describe_changed_entry;
+use crate::service::Answer;
+use crate::service::context::Context;
 use crate::service::messages::attributes;
 use crate::service::messages::convert::check_group_size;
-use crate::service::{Answer, Service};
 
-impl Service {
+impl FileService {
     pub(super) async fn change_entries(&self, request: pb::ChangeAllRequest) -> Answer<pb::ChangeAllReply> {
         check_group_size(request.parts.len())?;
         let trails = &request.trails;
         trace::with_timing(|timing| timing.set_group(trails));
-        self.require_leader_at_version(CHANGE_ALL_LEVEL).await?;
+        self.context.require_leader_at_version(CHANGE_ALL_LEVEL).await?;
         let parts = request.parts.into_iter().map(parse_part).collect::<Result<Vec<_>>>()?;
         let command = Command::ChangeAll { parts: parts.iter().cloned().map(Framed).collect() };
         let batch = self
-            .propose_batch(request.request, command, &parts, trails, Self::record_attribute_change)
+            .propose_batch(request.request, command, &parts, trails, Context::record_attribute_change)
             .await?;
-        let view = self.caller_view();
+        let view = self.context.caller_view();
         let files = batch.replies(|entry| describe_changed_entry(&view, entry));
         Ok(Response::new(pb::ChangeAllReply { files }))
     }

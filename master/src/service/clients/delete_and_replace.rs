@@ -2,22 +2,25 @@
 
 use std::time::Duration;
 
-use gfs_proto::id::{EntryId, RequestId};
+use gfs_proto::id::{EntryId, LogIndex, RequestId};
 use gfs_proto::leader::REQUEST_TIMEOUT;
 use gfs_proto::path::FilePath;
+use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
 use gfs_raft::within_term;
 use gfs_state::lookup::path_walk;
 use gfs_state::lookup::read;
 use gfs_state::schema::address::Address;
 use gfs_state::schema::command::UNDO_LEVEL;
-use gfs_state::{Applied, Command, Condition, Entry, Proposal, Rejected};
+use gfs_state::{Applied, Command, Condition, Entry, Proposal, Rejected, apply};
 
+use super::FileService;
 use crate::cluster::Reign;
-use crate::leader::{LeaseBlock, explain_if_frozen};
+use crate::leader::explain_if_frozen;
+use crate::service::context::caller::calling_actor;
 use crate::service::messages::convert;
 use crate::service::messages::refusal::Refusal;
-use crate::service::{CommittedCommand, Service, parse_request_id};
+use crate::service::{CommittedCommand, parse_request_id};
 
 /// How long one request waits for a large snapshot before the client is told to try again.
 const BUILD_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -26,17 +29,17 @@ const _: () = assert!(BUILD_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// builds a large snapshot, so that the next attempt can succeed.
 const TURNS_MAX: usize = 4;
 
-impl Service {
+impl FileService {
     /// Executes a command that deletes or replaces the entry at an address. If a file loses its last name, and no
     /// session keeps it open, its leases end first (docs/develop/decisions/0015). The leases also end first if the command has
     /// a condition on the file's content.
-    pub(crate) async fn end_leases_and_propose_unlink(
+    pub(super) async fn end_leases_and_propose_unlink(
         &self,
         request: Option<pb::RequestId>,
         at: &Address,
         command: Command,
     ) -> Result<CommittedCommand, Refusal> {
-        let reign = self.leader.require_leadership()?;
+        let reign = self.context.require_leadership()?;
         within_term(reign.term, self.unlink_in_reign(&reign, request, at, command)).await
     }
 
@@ -54,7 +57,7 @@ impl Service {
         let named = Address { follow: false, ..at.clone() };
         let condition = command.condition();
         let file = if condition.change == 0 {
-            let file = path_walk::look_up(&self.node.view(), &named).ok();
+            let file = path_walk::look_up(&self.context.view(), &named).ok();
             let is_last = |file: &Entry| file.is_file() && file.more.further_names == 0 && !file.more.held;
             file.filter(is_last).map(|file| file.id)
         } else {
@@ -62,13 +65,13 @@ impl Service {
         };
         let file = self.file_if_command_is_allowed(file, request, &command).await?;
         let _block = match file {
-            Some(file) => Some(self.parts.unlinks.end_and_block_leases(reign, file).await?),
+            Some(file) => Some(self.context.parts.unlinks.end_and_block_leases(reign, file).await?),
             None => None,
         };
         if let Some(file) = file.filter(|_| condition.change != 0) {
-            self.parts.lengths.record_latest_writes(reign, file).await?;
+            self.context.parts.lengths.record_latest_writes(reign, file).await?;
         }
-        let CommittedCommand { rev, applied } = self.propose_mutation(request, command).await?;
+        let CommittedCommand { rev, applied } = self.context.propose_mutation(request, command).await?;
         // End the leases again: before the command was applied, the file may have got a new chunk, or another file may
         // have got this name. Also, an earlier attempt of this request may have stopped just before this step.
         match applied {
@@ -83,25 +86,30 @@ impl Service {
 
     /// A client that is refused a whole tree with versions removes it file by file. Marks where that begins, so that exactly
     /// this removal can be undone.
-    pub(crate) async fn note_start_of_removal(
+    pub(super) async fn note_start_of_removal(
         &self,
         request: Option<pb::RequestId>,
         at: &Address,
     ) -> Result<()> {
         let named = Address { follow: false, ..at.clone() };
-        let Ok(directory) = path_walk::look_up(&self.caller_view(), &named) else { return Ok(()) };
-        if self.cluster_version()? >= UNDO_LEVEL {
+        let Ok(directory) = path_walk::look_up(&self.context.caller_view(), &named) else { return Ok(()) };
+        if self.context.cluster_version()? >= UNDO_LEVEL {
             let command =
                 Command::BeginRemoval { directory: directory.id, client: parse_request_id(request)?.client };
             // If the directory is gone or frozen, the client's next call tells it so.
-            drop(self.node.propose(Proposal::internal(self.node.date().await, command)).await?);
+            drop(
+                self.context
+                    .node
+                    .propose(Proposal::internal(self.context.node.date().await, command))
+                    .await?,
+            );
         }
         Ok(())
     }
 
     /// The file whose latest writes must be recorded before `condition` is checked. `None` if they don't matter:
     /// the condition has no change counter, the file's counter differs already, or this request was answered.
-    pub(crate) async fn file_with_undecided_condition(
+    pub(super) async fn file_with_undecided_condition(
         &self,
         request: Option<pb::RequestId>,
         at: &Address,
@@ -111,9 +119,9 @@ impl Service {
             return Ok(None);
         }
         // Catch up with the log first: it may hold the answer to an earlier attempt of this request.
-        self.catch_up_with_leader().await?;
+        self.context.catch_up_with_leader().await?;
         let request = parse_request_id(request)?;
-        let view = self.node.view();
+        let view = self.context.view();
         if read::stored_reply(&view, request.client, request.sequence)?.is_some() {
             return Ok(None);
         }
@@ -128,40 +136,33 @@ impl Service {
     }
 
     /// Ends the leases of a file, or of the files below a directory, if they may no longer be written.
-    pub(crate) async fn end_leases_if_deleted(&self, entry: EntryId) -> Result<()> {
-        self.parts.unlinks.end_leases_if_deleted(&self.leader.require_leadership()?, entry).await
-    }
-
-    /// Revokes the leases of a file, and records its exact length. It gets no new lease until the result is dropped.
-    pub(crate) async fn finish_file(&self, file: EntryId) -> Result<LeaseBlock> {
-        let reign = self.leader.require_leadership()?;
-        let block = self.parts.unlinks.revoke_and_block_leases(&reign, file).await?;
-        self.parts.lengths.revoke_and_record_exact_length(&reign, file).await?;
-        Ok(block)
+    pub(super) async fn end_leases_if_deleted(&self, entry: EntryId) -> Result<()> {
+        self.context.parts.unlinks.end_leases_if_deleted(&self.context.require_leadership()?, entry).await
     }
 
     /// Makes a snapshot, in one command or in many.
-    pub(crate) async fn make_snapshot(
+    pub(super) async fn make_snapshot(
         &self,
         request: Option<pb::RequestId>,
         source: FilePath,
         target: FilePath,
     ) -> Result<pb::EntryReply, Refusal> {
-        let reign = self.leader.require_leadership()?;
+        let reign = self.context.require_leadership()?;
         let command = Command::Snapshot { source: source.clone(), target: target.clone() };
         let mut block = None;
         for _ in 0..TURNS_MAX {
-            let made = self.propose_mutation(request, command.clone()).await;
+            let made = self.context.propose_mutation(request, command.clone()).await;
             match (made.as_ref().map_err(Refusal::error), request) {
                 // Some files of the source may still be written. Revoke their leases, and grant none until
                 // this call ends.
                 (Err(Error::GrantPending { .. }), _) => {
-                    let top = read::stat(&self.node.view(), &source).map_err(Error::from)?.id;
-                    block = match self.parts.snapshots.revoke_and_block_leases_below(&reign, top).await {
-                        Ok(block) => Some(block),
-                        Err(Error::TooLarge { .. }) => None,
-                        Err(error) => return Err(error.into()),
-                    };
+                    let top = read::stat(&self.context.view(), &source).map_err(Error::from)?.id;
+                    block =
+                        match self.context.parts.snapshots.revoke_and_block_leases_below(&reign, top).await {
+                            Ok(block) => Some(block),
+                            Err(Error::TooLarge { .. }) => None,
+                            Err(error) => return Err(error.into()),
+                        };
                 }
                 (Err(Error::TooLarge { .. }), Some(request)) => {
                     let command = Command::BeginSnapshot {
@@ -179,20 +180,20 @@ impl Service {
     }
 
     /// Like [`Self::make_snapshot`], for one file that is given by its id.
-    pub(crate) async fn make_snapshot_of_file(
+    pub(super) async fn make_snapshot_of_file(
         &self,
         request: Option<pb::RequestId>,
         file: EntryId,
         target: Address,
     ) -> Result<CommittedCommand, Refusal> {
-        let reign = self.leader.require_leadership()?;
+        let reign = self.context.require_leadership()?;
         let (command, mut block) = (Command::CopyFile { file, target }, None);
         for _ in 0..TURNS_MAX {
-            let made = self.propose_mutation(request, command.clone()).await;
+            let made = self.context.propose_mutation(request, command.clone()).await;
             if !matches!(made.as_ref().map_err(Refusal::error), Err(Error::GrantPending { .. })) {
                 return made;
             }
-            block = Some(self.parts.snapshots.revoke_and_block_leases_below(&reign, file).await?);
+            block = Some(self.context.parts.snapshots.revoke_and_block_leases_below(&reign, file).await?);
         }
         drop(block);
         Err(Error::Busy { what: "the source of the snapshot".into() }.into())
@@ -201,14 +202,14 @@ impl Service {
     /// Starts the build of a large snapshot and waits for its end. The caller then repeats the request to get
     /// its answer.
     async fn build_large_snapshot(&self, request: RequestId, begin: Command) -> Result<()> {
-        let proposal = Proposal::internal(self.node.date().await, begin);
+        let proposal = Proposal::internal(self.context.node.date().await, begin);
         // Report only `Frozen`. Any other refusal comes up again when the caller repeats the client's request.
-        if let Err(rejected @ Rejected::Frozen { .. }) = self.node.propose(proposal).await?.1 {
-            return Err(explain_if_frozen(&self.caller_view(), rejected));
+        if let Err(rejected @ Rejected::Frozen { .. }) = self.context.node.propose(proposal).await?.1 {
+            return Err(explain_if_frozen(&self.context.caller_view(), rejected));
         }
-        let mut applied = self.node.watch_applied_index();
+        let mut applied = self.context.node.watch_applied_index();
         let under_way = || -> Result<Option<EntryId>> {
-            let build = read::running_snapshot(&self.node.view())?;
+            let build = read::running_snapshot(&self.context.view())?;
             Ok(build.filter(|build| build.request == request).map(|build| build.source))
         };
         let built = async {
@@ -220,9 +221,46 @@ impl Service {
         match tokio::time::timeout(BUILD_TIMEOUT, built).await {
             Ok(built) => built,
             Err(_) => match under_way()? {
-                Some(entry) => Err(explain_if_frozen(&self.caller_view(), Rejected::Frozen { entry })),
+                Some(entry) => {
+                    Err(explain_if_frozen(&self.context.caller_view(), Rejected::Frozen { entry }))
+                }
                 None => Ok(()),
             },
         }
+    }
+
+    /// Returns `file`, whose leases must end before `command`; `None` if a dry run shows that the command will be
+    /// refused or was answered before. The dry run only keeps a user who may not run the command from ending other
+    /// users' leases. The real check comes when the command is applied.
+    pub(crate) async fn file_if_command_is_allowed(
+        &self,
+        file: Option<EntryId>,
+        request: Option<pb::RequestId>,
+        command: &Command,
+    ) -> Result<Option<EntryId>> {
+        if file.is_none() || calling_actor().is_none() {
+            return Ok(file);
+        }
+        let first_unacked = request.map_or(0, |request| request.first_unacked);
+        let request = parse_request_id(request)?;
+        self.context.check_session_is_callers(request.client).await?;
+        let now = UnixMs::default();
+        let proposal = Proposal { request: Some(request), first_unacked, now, command: command.clone() };
+        let would_succeed = || {
+            let view = self.context.view();
+            let index = LogIndex::from_raw(view.applied().raw().saturating_add(1));
+            let outcome = apply(&view, index, &proposal);
+            // These refusals mean that the rights were sufficient, and that the command will be tried again.
+            let may_wait = matches!(
+                outcome.reply,
+                Err(Rejected::Claimed { .. } | Rejected::Frozen { .. } | Rejected::Unfinished { .. })
+            );
+            outcome.decided_at == index && (outcome.reply.is_ok() || may_wait)
+        };
+        if would_succeed() {
+            return Ok(file);
+        }
+        self.context.catch_up_with_leader().await?;
+        Ok(file.filter(|_| would_succeed()))
     }
 }

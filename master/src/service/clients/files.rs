@@ -22,20 +22,24 @@ use gfs_state::schema::command::{ATTRIBUTES_LEVEL, MOVE_IF_LEVEL, PRECONDITIONS_
 use gfs_state::{Address, Applied, Command, Condition, Entry};
 use tonic::{Request, Response};
 
+use super::FileService;
 use super::lookup::StateAge;
 use super::master::page_limit;
 use super::versions::removal_reply;
 use crate::leader::AppendAcross;
 use crate::leader::{ClientRequest, Truncation};
+use crate::service::audit::{note_lookup, note_lookup_by_id};
+use crate::service::context::caller::calling_actor;
 use crate::service::messages::refusal::Refusal;
 use crate::service::messages::{attributes, convert};
-use crate::service::{Answer, CommittedCommand, Service, parse_request_id};
+use crate::service::volumes::admission::check_knows_volumes;
+use crate::service::{Answer, CommittedCommand, parse_request_id};
 
 /// How long setting a modification time waits for silent chunkservers.
 const EARLIER_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[gfs_proto::boxed]
-impl pb::files_server::Files for Service {
+impl pb::files_server::Files for FileService {
     async fn look(&self, request: Request<pb::LookRequest>) -> Answer<pb::FileReply> {
         Ok(Response::new(self.look_up(request.into_inner(), StateAge::Unchecked).await?))
     }
@@ -47,7 +51,7 @@ impl pb::files_server::Files for Service {
     async fn browse(&self, request: Request<pb::BrowseRequest>) -> Answer<pb::BrowseReply> {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
-        self.note_lookup("list", || at.clone());
+        note_lookup("list", || at.clone());
         for name in [&request.after, &request.prefix].into_iter().filter(|name| !name.is_empty()) {
             Name::parse(name).map_err(|reason| Error::bad_path(name, reason))?;
         }
@@ -66,7 +70,7 @@ impl pb::files_server::Files for Service {
             let more = page.more || files.len() < page.items.len();
             Ok((files, more))
         };
-        let ((files, more), rev) = self.read_state(request.freshness, page).await?;
+        let ((files, more), rev) = self.context.read_state(request.freshness, page).await?;
         Ok(Response::new(pb::BrowseReply { files, more, rev }))
     }
 
@@ -74,7 +78,7 @@ impl pb::files_server::Files for Service {
         let known_volumes = convert::volumes_serial_in(request.metadata().as_ref());
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
-        self.note_lookup("search", || at.clone());
+        note_lookup("search", || at.clone());
         let pattern = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let name = pattern(&request.name).map(|name| Pattern::parse(&name)).transpose();
         let path = pattern(&request.path).map(|path| PathPattern::parse(&path)).transpose();
@@ -102,9 +106,9 @@ impl pb::files_server::Files for Service {
             }
             Ok((items, found.next.unwrap_or_default()))
         };
-        let ((found, next), rev) = self.read_state(request.freshness, page).await?;
+        let ((found, next), rev) = self.context.read_state(request.freshness, page).await?;
         if found.iter().any(|item| item.enters_volume) {
-            self.check_knows_volumes(known_volumes)?;
+            check_knows_volumes(&self.context, known_volumes)?;
         }
         Ok(Response::new(pb::FindReply { found, next, rev }))
     }
@@ -133,7 +137,7 @@ impl pb::files_server::Files for Service {
 
     async fn remove(&self, request: Request<pb::RemoveRequest>) -> Answer<pb::RemoveReply> {
         let request = request.into_inner();
-        self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
+        self.context.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
         let at = attributes::parse_address(request.at.as_ref())?;
         let only = attributes::parse_removable_kinds(&request)?;
         let pb::RemoveRequest { recursive, forever, .. } = request;
@@ -163,7 +167,7 @@ impl pb::files_server::Files for Service {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
         let condition = attributes::parse_condition(request.condition);
-        self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
+        self.context.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
         let file = self.file_with_undecided_condition(request.request, &at, condition).await?;
         let changes = attributes::parse_changes(request.changes)?;
         if changes.modified.is_some() {
@@ -171,9 +175,13 @@ impl pb::files_server::Files for Service {
         }
         let command = Command::Change { at, condition, changes };
         if let Some(file) = self.file_if_command_is_allowed(file, request.request, &command).await? {
-            self.parts.lengths.record_latest_writes(&self.leader.require_leadership()?, file).await?;
+            self.context
+                .parts
+                .lengths
+                .record_latest_writes(&self.context.require_leadership()?, file)
+                .await?;
         }
-        self.file_reply(self.propose_mutation(request.request, command).await?)
+        self.file_reply(self.context.propose_mutation(request.request, command).await?)
     }
 
     async fn change_all(&self, request: Request<pb::ChangeAllRequest>) -> Answer<pb::ChangeAllReply> {
@@ -182,25 +190,25 @@ impl pb::files_server::Files for Service {
 
     async fn truncate(&self, request: Request<pb::TruncateRequest>) -> Answer<pb::FileReply> {
         let request = request.into_inner();
-        self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
-        let _permit = self.acquire_call_permit()?;
-        let reign = self.leader.require_leadership()?;
+        self.context.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
+        let _permit = self.context.acquire_call_permit()?;
+        let reign = self.context.require_leadership()?;
         let first_unacked = request.request.map_or(0, |request| request.first_unacked);
         let truncation = Truncation {
             request: ClientRequest { id: parse_request_id(request.request)?, first_unacked },
             file: EntryId::from_raw(request.file),
             length: request.length,
         };
-        self.note_write(
+        self.context.note_write(
             truncation.file,
             format_args!("truncate {} to {} bytes", truncation.file, request.length),
         );
         // Catch up with the log first: it may hold the answer to an earlier attempt of this request.
-        self.catch_up_with_leader().await?;
+        self.context.catch_up_with_leader().await?;
         if let Some(first_answer) = self.check_truncation(truncation).await? {
             return self.file_reply(first_answer);
         }
-        let (rev, decided) = self.parts.truncations.truncate_file(&reign, truncation).await?;
+        let (rev, decided) = self.context.parts.truncations.truncate_file(&reign, truncation).await?;
         crate::service::audit::note_index(rev);
         let applied = decided.map_err(|rejected| Refusal::at_rev(rejected, rev))?;
         self.file_reply(CommittedCommand { rev: rev.raw(), applied })
@@ -208,15 +216,15 @@ impl pb::files_server::Files for Service {
 
     async fn append_across(&self, request: Request<pb::AppendAcrossRequest>) -> Answer<pb::FileReply> {
         let pb::AppendAcrossRequest { request, file, offset, append, parts } = request.into_inner();
-        self.require_leader_at_version(PRECONDITIONS_LEVEL).await?;
-        let _permit = self.acquire_call_permit()?;
-        let reign = self.leader.require_leadership()?;
+        self.context.require_leader_at_version(PRECONDITIONS_LEVEL).await?;
+        let _permit = self.context.acquire_call_permit()?;
+        let reign = self.context.require_leadership()?;
         let first_unacked = request.map_or(0, |request| request.first_unacked);
         let request = ClientRequest { id: parse_request_id(request)?, first_unacked };
         let file = EntryId::from_raw(file);
-        self.note_write(file, format_args!("append to {file} at {offset}"));
-        self.check_session_is_callers(request.id.client).await?;
-        self.read_state(None, |view| permissions::check_file(view, file, DataUse::Write)).await?;
+        self.context.note_write(file, format_args!("append to {file} at {offset}"));
+        self.context.check_session_is_callers(request.id.client).await?;
+        self.context.read_state(None, |view| permissions::check_file(view, file, DataUse::Write)).await?;
         let part = |pb::PushedPart { handle, data_id, length }| {
             (
                 ChunkHandle::from_raw(handle),
@@ -224,36 +232,36 @@ impl pb::files_server::Files for Service {
             )
         };
         let append = AppendAcross { request, file, offset, parts: parts.into_iter().map(part).collect() };
-        let (rev, decided) = self.parts.truncations.append_across(&reign, append).await?;
+        let (rev, decided) = self.context.parts.truncations.append_across(&reign, append).await?;
         let applied = decided.map_err(|rejected| Refusal::at_rev(rejected, rev))?;
         self.file_reply(CommittedCommand { rev: rev.raw(), applied })
     }
 
     async fn settle(&self, request: Request<pb::SettleRequest>) -> Answer<pb::FileReply> {
         let request = request.into_inner();
-        self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
-        let reign = self.leader.require_leadership()?;
+        self.context.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
+        let reign = self.context.require_leadership()?;
         let file = EntryId::from_raw(request.file);
         let index = ChunkIndex::from_raw(request.index);
-        self.note_lookup_by_id("record the length of", file);
+        note_lookup_by_id("record the length of", file);
         let chunk = |view: &ReadView| {
             permissions::check_file(view, file, DataUse::Write)?;
             Ok((read::file_by_id(view, file)?, read::file_chunks(view, file, index, 1)?.into_iter().next()))
         };
-        let ((before, chunk), _) = self.read_state(None, chunk).await?;
+        let ((before, chunk), _) = self.context.read_state(None, chunk).await?;
         let handle = ChunkHandle::from_raw(request.handle);
         let chunk = chunk.map(|(_, chunk)| chunk).filter(|chunk| chunk.handle == handle);
         let chunk = chunk.ok_or(Error::NoSuchChunk { handle })?;
-        let written = self.parts.lengths.ensure_primary_and_fetch_length(&reign, &chunk).await?;
+        let written = self.context.parts.lengths.ensure_primary_and_fetch_length(&reign, &chunk).await?;
         let command = Command::NoteWrites { writes: vec![written], is_final: false };
         // Only the report of a client ends a write.
         let noted = match request.is_unfinished {
-            true => self.propose(None, 0, command).await?,
-            false => self.propose_mutation(request.request, command).await?,
+            true => self.context.commit(command).await?,
+            false => self.context.propose_mutation(request.request, command).await?,
         };
         let rev = noted.rev;
         // The file may have been deleted for good since the command.
-        let entry = read::file_by_id(&self.node.view(), file).unwrap_or(before);
+        let entry = read::file_by_id(&self.context.view(), file).unwrap_or(before);
         self.file_reply(CommittedCommand { rev, applied: Applied::Entry { entry } })
     }
 
@@ -263,9 +271,9 @@ impl pb::files_server::Files for Service {
     ) -> Answer<pb::ListExtendedReply> {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
-        self.note_lookup("read the extended attributes of", || at.clone());
+        note_lookup("read the extended attributes of", || at.clone());
         let list = |view: &ReadView| extended_attributes::read_visible(view, &at, &request.name);
-        let (found, rev) = self.read_state(request.freshness, list).await?;
+        let (found, rev) = self.context.read_state(request.freshness, list).await?;
         let attributes = found.into_iter().map(|(name, value)| pb::Extended { name, value: value.into() });
         Ok(Response::new(pb::ListExtendedReply { attributes: attributes.collect(), rev }))
     }
@@ -303,7 +311,7 @@ impl pb::files_server::Files for Service {
     async fn usage(&self, request: Request<pb::UsageRequest>) -> Answer<pb::UsageReply> {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
-        self.note_lookup("sum up", || at.clone());
+        note_lookup("sum up", || at.clone());
         let usage = |view: &ReadView| {
             let entry = path_walk::look_up(view, &at)?;
             if entry.is_directory() {
@@ -331,7 +339,7 @@ impl pb::files_server::Files for Service {
             Ok((entry, sums, trash, trash_ms, is_complete, allowance, below, top, coding))
         };
         let ((entry, sums, trash, trash_ms, complete, allowance, below, top, coding), rev) =
-            self.read_state(request.freshness, usage).await?;
+            self.context.read_state(request.freshness, usage).await?;
         if !below.is_empty() && !request.knows_volumes {
             return Err(Error::HasVolumes {}.into());
         }
@@ -370,18 +378,18 @@ fn without_condition_if_bug(bug: &str, condition: Condition) -> Condition {
     if gfs_proto::fault::has_bug(bug) { Condition::default() } else { condition }
 }
 
-impl Service {
+impl FileService {
     /// Records what clients have written to a file up to now, so that its attributes include these writes. If no
     /// chunkserver can report the writes, the attributes stay as they are.
-    pub(crate) async fn record_latest_writes(&self, at: &Address) -> Result<()> {
+    pub(super) async fn record_latest_writes(&self, at: &Address) -> Result<()> {
         let written = |view: &ReadView| {
             let entry = path_walk::look_up(view, at)?;
             Ok((entry.id, entry.is_file() && !write_tracking::watched_chunks_of(view, entry.id)?.is_empty()))
         };
         // Ignore a missing file: the caller's lookup reports it.
-        let Ok(((file, true), _)) = self.read_state(None, written).await else { return Ok(()) };
-        let reign = self.leader.require_leadership()?;
-        if let Err(error) = self.parts.lengths.record_latest_writes(&reign, file).await {
+        let Ok(((file, true), _)) = self.context.read_state(None, written).await else { return Ok(()) };
+        let reign = self.context.require_leadership()?;
+        if let Err(error) = self.context.parts.lengths.record_latest_writes(&reign, file).await {
             tracing::debug!(%file, %error, "the attributes of a file may miss its last writes");
         }
         Ok(())
@@ -389,7 +397,7 @@ impl Service {
 
     /// A writer reports only its last chunk. The heartbeats for the others would replace a modification time that is set now.
     async fn record_writes_to_earlier_chunks(&self, at: &Address) -> Result<()> {
-        if !path_walk::look_up(&self.node.view(), at).is_ok_and(|entry| entry.chunk_count > 1) {
+        if !path_walk::look_up(&self.context.view(), at).is_ok_and(|entry| entry.chunk_count > 1) {
             return Ok(());
         }
         tokio::time::timeout(EARLIER_WRITES_TIMEOUT, self.record_latest_writes(at)).await.unwrap_or(Ok(()))
@@ -400,27 +408,28 @@ impl Service {
         request: pb::MoveRequest,
         source_condition: Option<Condition>,
     ) -> Answer<pb::FileReply> {
-        self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
+        self.context.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
         let pb::MoveRequest { replace, length, is_written_in_order, .. } = request;
         let source = Address { follow: false, ..attributes::parse_address(request.source.as_ref())? };
         let at = attributes::parse_address(request.target.as_ref())?;
         let target = at.clone();
         let condition = attributes::parse_condition(request.condition);
-        let changes = attributes::parse_changes_of_replacement(request.changes, self.cluster_version()?)?;
-        let reign = self.leader.require_leadership()?;
+        let changes =
+            attributes::parse_changes_of_replacement(request.changes, self.context.cluster_version()?)?;
+        let reign = self.context.require_leadership()?;
         let mut _no_leases = None;
         let may_hide_overwrites = length.is_some() && !is_written_in_order;
         let finished =
-            may_hide_overwrites.then(|| path_walk::look_up(&self.node.view(), &source).ok()).flatten();
+            may_hide_overwrites.then(|| path_walk::look_up(&self.context.view(), &source).ok()).flatten();
         let command = if let Some(source_condition) = source_condition {
-            self.node.require_level(MOVE_IF_LEVEL).await?;
+            self.context.node.require_level(MOVE_IF_LEVEL).await?;
             // End the leases, so that no write is acknowledged between the check of the condition and the move.
             let file = self.file_with_undecided_condition(request.request, &source, source_condition).await?;
             let command =
                 Command::MoveIf { source, source_condition, target, replace, condition, length, changes };
             if let Some(file) = self.file_if_command_is_allowed(file, request.request, &command).await? {
-                _no_leases = Some(self.parts.unlinks.end_and_block_leases(&reign, file).await?);
-                self.parts.lengths.record_latest_writes(&reign, file).await?;
+                _no_leases = Some(self.context.parts.unlinks.end_and_block_leases(&reign, file).await?);
+                self.context.parts.lengths.record_latest_writes(&reign, file).await?;
             }
             command
         } else {
@@ -429,12 +438,12 @@ impl Service {
         };
         let finished = finished.filter(Entry::is_file).map(|file| file.id);
         if let Some(file) = self.file_if_command_is_allowed(finished, request.request, &command).await? {
-            self.parts.lengths.revoke_leases_of_overwritten(&reign, file).await?;
+            self.context.parts.lengths.revoke_leases_of_overwritten(&reign, file).await?;
         }
         let moved = if replace {
             within_term(reign.term, self.unlink_in_reign(&reign, request.request, &at, command)).await?
         } else {
-            within_term(reign.term, self.propose_mutation(request.request, command)).await?
+            within_term(reign.term, self.context.propose_mutation(request.request, command)).await?
         };
         self.file_reply(moved)
     }
@@ -444,13 +453,13 @@ impl Service {
         request: Option<pb::RequestId>,
         command: Command,
     ) -> Result<CommittedCommand, Refusal> {
-        self.leader.require_leadership()?;
-        self.propose_mutation(request, command).await
+        self.context.require_leadership()?;
+        self.context.propose_mutation(request, command).await
     }
 
     /// The answer to a command that made or changed an entry.
     #[expect(clippy::wildcard_enum_match_arm, reason = "each command has one kind of answer")]
-    pub(crate) fn file_reply(
+    pub(super) fn file_reply(
         &self,
         CommittedCommand { rev, applied }: CommittedCommand,
     ) -> Answer<pb::FileReply> {
@@ -460,8 +469,30 @@ impl Service {
             }
             other => return Err(convert::unexpected_answer_error(&other).into()),
         };
-        let file = describe_changed_entry(&self.caller_view(), &entry);
+        let file = describe_changed_entry(&self.context.caller_view(), &entry);
         Ok(Response::new(pb::FileReply { file: Some(file), rev, chunks: Vec::new() }))
+    }
+
+    /// Checks the caller's rights before a truncation freezes and copies chunks. Call `catch_up_with_leader` first. If
+    /// the request is a repeat and the caller has lost the right to write since, returns the stored answer.
+    pub(crate) async fn check_truncation(
+        &self,
+        truncation: Truncation,
+    ) -> Result<Option<CommittedCommand>, Refusal> {
+        if calling_actor().is_none() {
+            return Ok(None);
+        }
+        let Truncation { request, file, .. } = truncation;
+        self.context.check_session_is_callers(request.id.client).await?;
+        {
+            let view = self.context.caller_view();
+            let Err(rejected) = permissions::check_file(&view, file, DataUse::Write) else { return Ok(None) };
+            if !matches!(read::stored_reply(&view, request.id.client, request.id.sequence), Ok(Some(_))) {
+                return Err(Refusal::at_rev(rejected, view.applied()));
+            }
+        }
+        let repeated = self.context.parts.truncations.command_for_repeat(truncation)?;
+        self.context.propose(Some(request.id), request.first_unacked, repeated).await.map(Some)
     }
 }
 

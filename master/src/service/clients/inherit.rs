@@ -9,10 +9,10 @@ use gfs_state::metadata::extended_attributes::{S3_CONTENT_ATTRIBUTES, read_visib
 use gfs_state::schema::command::UNDO_LEVEL;
 use gfs_state::{Address, Changes};
 
-use crate::service::Service;
+use super::FileService;
 use crate::service::messages::refusal::Refusal;
 
-impl Service {
+impl FileService {
     /// Completes `changes` from the file at this address, and returns its id. `None` if the caller sees no regular file
     /// there, or if that has another number of replicas than the draft.
     pub(super) async fn inherit_attributes(
@@ -22,11 +22,11 @@ impl Service {
         changes: &mut Changes,
     ) -> Result<Option<EntryId>, Refusal> {
         // Most names are new. If this state is outdated, the command finds the name taken.
-        if path_walk::look_up(&self.caller_view(), at).is_err() {
+        if path_walk::look_up(&self.context.caller_view(), at).is_err() {
             return Ok(None);
         }
         let inherit = |view: &ReadView| Ok(inherit_in(view, at, draft_replicas, changes));
-        Ok(self.read_state(Some(pb::Freshness::default()), inherit).await?.0)
+        Ok(self.context.read_state(Some(pb::Freshness::default()), inherit).await?.0)
     }
 }
 

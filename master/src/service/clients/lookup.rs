@@ -13,8 +13,9 @@ use gfs_state::namespace::append_lock;
 use gfs_state::{Address, Overlay};
 use prost::Message;
 
-use super::master::LOCATE_MAX;
-use crate::service::Service;
+use super::FileService;
+use crate::service::audit::note_lookup;
+use crate::service::chunk_tokens::LOCATE_MAX;
 use crate::service::messages::refusal::Refusal;
 use crate::service::messages::{attributes, convert};
 
@@ -29,14 +30,14 @@ pub(crate) enum StateAge {
     Checked,
 }
 
-impl Service {
-    pub(crate) async fn look_up(
+impl FileService {
+    pub(super) async fn look_up(
         &self,
         request: pb::LookRequest,
         state: StateAge,
     ) -> Result<pb::FileReply, Refusal> {
         let at = attributes::parse_address(request.at.as_ref())?;
-        self.note_lookup(if request.chunks > 0 { "open" } else { "look up" }, || at.clone());
+        note_lookup(if request.chunks > 0 { "open" } else { "look up" }, || at.clone());
         if request.exact {
             self.record_latest_writes(&at).await?;
         }
@@ -64,30 +65,30 @@ impl Service {
             Ok((attributes::describe_with_extended(view, &entry, names, EXTENDED_BYTES_MAX)?, chunks))
         };
         let ((mut file, chunks), rev) = match state {
-            StateAge::Unchecked => self.read_state(request.freshness, look).await?,
-            StateAge::Checked => self.read_present_state(look)?,
+            StateAge::Unchecked => self.context.read_state(request.freshness, look).await?,
+            StateAge::Checked => self.context.read_present_state(look)?,
         };
         if at.path.is_root() {
             // The client asked by id, not by path, so don't return a name.
             file.name = String::new();
         }
-        let chunks = chunks.iter().map(|(index, chunk)| self.locate_chunk(*index, chunk)).collect();
-        let chunks = self.with_read_chunk_tokens(chunks)?;
+        let chunks = chunks.iter().map(|(index, chunk)| self.chunks.locate_chunk(*index, chunk)).collect();
+        let chunks = self.chunks.with_read_chunk_tokens(chunks)?;
         Ok(pb::FileReply { file: Some(file), rev, chunks })
     }
 
-    pub(crate) async fn look_up_all(&self, request: pb::LookAllRequest) -> Result<pb::LookAllReply> {
+    pub(super) async fn look_up_all(&self, request: pb::LookAllRequest) -> Result<pb::LookAllReply> {
         convert::check_group_size(request.lookups.len())?;
         trace::with_timing(|timing| timing.set_group(&request.trails));
-        let _permit = self.acquire_call_permit()?;
-        self.wait_until_fresh(pb::Freshness::default()).await?;
+        let _permit = self.context.acquire_call_permit()?;
+        self.context.wait_until_fresh(pb::Freshness::default()).await?;
         let mut results = Vec::new();
         for (at, lookup) in request.lookups.into_iter().enumerate() {
             let trail = convert::trace_of_part(&request.trails, at);
             let (found, notes) = with_own_notes(trail, self.look_up(lookup, StateAge::Checked)).await;
             if let Some(notes) = notes {
                 let error = found.as_ref().err().map(Refusal::error);
-                self.record_in_audit_log(&current_call(), Method::FilesLook, Some(&notes), error);
+                self.context.record_in_audit_log(&current_call(), Method::FilesLook, Some(&notes), error);
             }
             let result = match found {
                 Ok(found) => pb::LookResult { found: Some(found), ..Default::default() },

@@ -1,6 +1,7 @@
 //! Calls of clients and administrators.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_plan as plan;
@@ -21,23 +22,28 @@ use gfs_state::metadata::quota;
 use gfs_state::schema::address::Address;
 use gfs_state::schema::command::UNDO_LEVEL;
 use gfs_state::schema::reply::Denial;
-use gfs_state::{Applied, Chunk, Command};
+use gfs_state::{Applied, Command};
 use tonic::{Request, Response};
 
-use super::caller::open_session_command;
+use super::FileService;
 use crate::cluster::NewReplicas;
 use crate::cluster::Shortage;
 use crate::leader::{ChunkPosition, ClientLease, busy_error};
-use crate::service::admin::fsck::read_chunk_page;
+use crate::service::admin::AdminService;
+use crate::service::audit::{note_lookup, note_lookup_by_id};
+use crate::service::chunk_tokens::{ChunkAccess, chunks_to_locate};
+use crate::service::context::Context;
+use crate::service::context::caller::open_session_command;
 use crate::service::messages::convert;
 use crate::service::messages::refusal::Refusal;
-use crate::service::{Answer, CommittedCommand, Service, to_millis};
+use crate::service::sharing::SharingService;
+use crate::service::traces::TraceService;
+use crate::service::volumes::admission::check_trash_is_here;
+use crate::service::{Answer, CommittedCommand, to_millis};
 
 /// Default and maximum number of entries on a page.
 const PAGE_DEFAULT: u32 = 1000;
 const PAGE_MAX: u32 = 10_000;
-/// Maximum number of chunks that one lookup locates.
-pub(crate) const LOCATE_MAX: u32 = 1024;
 /// A request to add a chunk waits for at most this many chunks before it, and for this long. The wait is short, because
 /// they never come if the file was truncated.
 const EARLIER_CHUNKS_MAX: u32 = 8;
@@ -48,43 +54,29 @@ pub(crate) fn page_limit(wanted: u32) -> usize {
     (if wanted == 0 { PAGE_DEFAULT } else { wanted.min(PAGE_MAX) }) as usize
 }
 
-/// The number of chunks of a file, and some of them.
-pub(crate) type ChunkPage = (u32, Vec<(ChunkIndex, Chunk)>);
-
-pub(crate) fn chunks_to_locate(
-    view: &ReadView,
-    request: &pb::LocateRequest,
-) -> Result<ChunkPage, gfs_state::Rejected> {
-    let (file, first) = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.first));
-    read_chunk_page(view, file, first, request.count.clamp(1, LOCATE_MAX) as usize)
-}
-
-impl Service {
-    pub(crate) fn locate_reply(
-        &self,
-        (chunk_count, chunks): &ChunkPage,
-        rev: u64,
-    ) -> Result<pb::LocateReply> {
-        let chunks = chunks.iter().map(|(index, chunk)| self.locate_chunk(*index, chunk)).collect();
-        let chunks = self.with_read_chunk_tokens(chunks)?;
-        let slow =
-            self.soft.with(|cluster, _, _| cluster.slow_or_draining_servers().map(ServerId::raw).collect());
-        Ok(pb::LocateReply { chunks, chunk_count: *chunk_count, rev, slow })
-    }
+/// The service `Master`. It passes the calls of operators and of share links on.
+pub(crate) struct MasterService {
+    context: Arc<Context>,
+    admin: Arc<AdminService>,
+    chunks: Arc<ChunkAccess>,
+    files: Arc<FileService>,
+    sharing: Arc<SharingService>,
+    traces: Arc<TraceService>,
 }
 
 #[gfs_proto::boxed]
-impl pb::master_server::Master for Service {
+impl pb::master_server::Master for MasterService {
     async fn leader(&self, _: Request<pb::LeaderRequest>) -> Answer<pb::LeaderReply> {
-        let leadership = self.node.leadership().borrow().clone();
+        let leadership = self.context.node.leadership().borrow().clone();
         let mut reply = Response::new(pb::LeaderReply {
-            cluster: self.node.cluster().to_string(),
+            cluster: self.context.node.cluster().to_string(),
             term: leadership.term.raw(),
             leader: leadership.leader.map(|(_, address)| address).unwrap_or_default(),
-            members: self.members_reply().members,
-            chunk_bytes: read::settings(&self.node.view()).map_or(0, |settings| settings.chunk_bytes.raw()),
+            members: self.context.members_reply().members,
+            chunk_bytes: read::settings(&self.context.view())
+                .map_or(0, |settings| settings.chunk_bytes.raw()),
         });
-        let volumes = volume_list(&self.node.view()).unwrap_or_default();
+        let volumes = volume_list(&self.context.view()).unwrap_or_default();
         if volumes.in_tree().next().is_some() {
             reply.metadata_mut().insert(VOLUMES_KEY, volumes.serial.into());
         }
@@ -92,17 +84,17 @@ impl pb::master_server::Master for Service {
     }
 
     async fn open_session(&self, request: Request<pb::OpenSessionRequest>) -> Answer<pb::OpenSessionReply> {
-        let _permit = self.acquire_call_permit()?;
+        let _permit = self.context.acquire_call_permit()?;
         let nonce = convert::parse_nonce(&request.into_inner())?;
-        let CommittedCommand { rev, applied } = self.propose(None, 0, open_session_command(nonce)).await?;
+        let CommittedCommand { rev, applied } = self.context.commit(open_session_command(nonce)).await?;
         let Applied::SessionOpened { client, expires_at } = applied else {
             return Err(convert::unexpected_answer_error(&applied).into());
         };
-        let settings = read::settings(&self.node.view()).map_err(Error::from)?;
+        let settings = read::settings(&self.context.view()).map_err(Error::from)?;
         Ok(Response::new(pb::OpenSessionReply {
             client: client.raw(),
-            expires_in_ms: self.millis_until(expires_at).min(settings.session_ms),
-            cluster: self.node.cluster().to_string(),
+            expires_in_ms: self.context.millis_until(expires_at).min(settings.session_ms),
+            cluster: self.context.node.cluster().to_string(),
             chunk_bytes: settings.chunk_bytes.raw(),
             rev,
         }))
@@ -112,16 +104,16 @@ impl pb::master_server::Master for Service {
         &self,
         request: Request<pb::RenewSessionRequest>,
     ) -> Answer<pb::RenewSessionReply> {
-        let _permit = self.acquire_call_permit()?;
+        let _permit = self.context.acquire_call_permit()?;
         let request = request.into_inner();
         let command = Command::RenewSession { client: ClientId::from_raw(request.client) };
-        match self.propose(None, request.first_unacked, command).await? {
+        match self.context.propose(None, request.first_unacked, command).await? {
             CommittedCommand { rev, applied: Applied::SessionRenewed { expires_at } } => {
                 // If the masters' clocks were once set too far ahead, `expires_at` is too late. Return at most the
                 // normal life of a session: chunkservers rely on this limit when they delete request ids (decision
                 // 0012).
-                let life_ms = read::settings(&self.node.view()).map_err(Error::from)?.session_ms;
-                let expires_in_ms = self.millis_until(expires_at).min(life_ms);
+                let life_ms = read::settings(&self.context.view()).map_err(Error::from)?.session_ms;
+                let expires_in_ms = self.context.millis_until(expires_at).min(life_ms);
                 Ok(Response::new(pb::RenewSessionReply { expires_in_ms, rev }))
             }
             other => Err(convert::unexpected_answer_error(&other.applied).into()),
@@ -129,16 +121,16 @@ impl pb::master_server::Master for Service {
     }
 
     async fn close_session(&self, request: Request<pb::CloseSessionRequest>) -> Answer<pb::RevReply> {
-        let _permit = self.acquire_call_permit()?;
+        let _permit = self.context.acquire_call_permit()?;
         let client = ClientId::from_raw(request.into_inner().client);
-        let rev = self.propose(None, 0, Command::CloseSession { client }).await?.rev;
+        let rev = self.context.commit(Command::CloseSession { client }).await?.rev;
         Ok(Response::new(pb::RevReply { rev }))
     }
 
     async fn mkdir(&self, request: Request<pb::MkdirRequest>) -> Answer<pb::EntryReply> {
         let request = request.into_inner();
         let command = Command::Mkdir { path: convert::parse_path(&request.path)?, parents: request.parents };
-        let made = self.propose_mutation(request.request, command).await?;
+        let made = self.context.propose_mutation(request.request, command).await?;
         Ok(Response::new(convert::entry_reply(made)?))
     }
 
@@ -146,7 +138,8 @@ impl pb::master_server::Master for Service {
         let request = request.into_inner();
         let path = convert::parse_path(&request.path)?;
         let replication = request.replication;
-        let made = self.propose_mutation(request.request, Command::Create { path, replication }).await?;
+        let made =
+            self.context.propose_mutation(request.request, Command::Create { path, replication }).await?;
         Ok(Response::new(convert::entry_reply(made)?))
     }
 
@@ -154,8 +147,11 @@ impl pb::master_server::Master for Service {
         let request = request.into_inner();
         let path = convert::parse_path(&request.path)?;
         let command = Command::Delete { path: path.clone(), recursive: request.recursive };
-        let rev =
-            self.end_leases_and_propose_unlink(request.request, &Address::from(&path), command).await?.rev;
+        let rev = self
+            .files
+            .end_leases_and_propose_unlink(request.request, &Address::from(&path), command)
+            .await?
+            .rev;
         Ok(Response::new(pb::RevReply { rev }))
     }
 
@@ -165,9 +161,12 @@ impl pb::master_server::Master for Service {
         let target = convert::parse_path(&request.target)?;
         let command = Command::Rename { source, target: target.clone(), replace: request.replace };
         let rev = if request.replace {
-            self.end_leases_and_propose_unlink(request.request, &Address::from(&target), command).await?.rev
+            self.files
+                .end_leases_and_propose_unlink(request.request, &Address::from(&target), command)
+                .await?
+                .rev
         } else {
-            self.propose_mutation(request.request, command).await?.rev
+            self.context.propose_mutation(request.request, command).await?.rev
         };
         Ok(Response::new(pb::RevReply { rev }))
     }
@@ -176,7 +175,7 @@ impl pb::master_server::Master for Service {
         let request = request.into_inner();
         let source = convert::parse_path(&request.source)?;
         let target = convert::parse_path(&request.target)?;
-        let entry = self.make_snapshot(request.request, source, target).await?;
+        let entry = self.files.make_snapshot(request.request, source, target).await?;
         Ok(Response::new(entry))
     }
 
@@ -184,12 +183,12 @@ impl pb::master_server::Master for Service {
         let request = request.into_inner();
         let (entry, rev) = if request.id == 0 {
             let path = convert::parse_path(&request.path)?;
-            self.note_lookup("look up", || Address::from(&path).following_links());
-            self.read_state(request.freshness, |view| read::stat(view, &path)).await?
+            note_lookup("look up", || Address::from(&path).following_links());
+            self.context.read_state(request.freshness, |view| read::stat(view, &path)).await?
         } else {
             let id = EntryId::from_raw(request.id);
-            self.note_lookup_by_id("look up", id);
-            self.read_state(request.freshness, |view| path_permissions::entry_by_id(view, id)).await?
+            note_lookup_by_id("look up", id);
+            self.context.read_state(request.freshness, |view| path_permissions::entry_by_id(view, id)).await?
         };
         // Unlike the newer service `Files`, this one knows only files and directories. So it reports links and special
         // files as not found, and `list` leaves them out.
@@ -203,14 +202,14 @@ impl pb::master_server::Master for Service {
     async fn list(&self, request: Request<pb::ListRequest>) -> Answer<pb::ListReply> {
         let request = request.into_inner();
         let path = convert::parse_path(&request.path)?;
-        self.note_lookup("list", || Address::from(&path).following_links());
+        note_lookup("list", || Address::from(&path).following_links());
         if !request.after.is_empty() {
             Name::parse(&request.after).map_err(|reason| Error::bad_path(&request.after, reason))?;
         }
         let page = |view: &ReadView| {
             read::list_files_and_directories(view, &path, &request.after, page_limit(request.limit))
         };
-        let (page, rev) = self.read_state(request.freshness, page).await?;
+        let (page, rev) = self.context.read_state(request.freshness, page).await?;
         let entries = page.items.iter().map(convert::entry_to_message).collect();
         Ok(Response::new(pb::ListReply { entries, more: page.more, rev }))
     }
@@ -220,9 +219,9 @@ impl pb::master_server::Master for Service {
         let request = request.into_inner();
         let below =
             if request.path.is_empty() { FilePath::root() } else { convert::parse_path(&request.path)? };
-        self.note_lookup("list the trash of", || Address::from(&below));
+        note_lookup("list the trash of", || Address::from(&below));
         let after = request.after.map(|at| (UnixMs::from_raw(at.collect_ms), EntryId::from_raw(at.id)));
-        let clock = &self.environment.clock;
+        let clock = &self.context.environment.clock;
         let page = |view: &ReadView| {
             if confinement::of(view).is_some_and(|to| !to.overlaps(below.as_str())) {
                 return Err(Denial::Outside {}.refuse(&below));
@@ -237,11 +236,11 @@ impl pb::master_server::Master for Service {
             }
             Ok(convert::trash_reply(
                 &read::restorable_entries(view, clock.wall(), &below, after, page_limit(request.limit))?,
-                &|entry| self.holder_names(view, entry),
+                &|entry| self.traces.holder_names(view, entry),
             ))
         };
-        let (page, rev) = self.read_state(request.freshness, page).await?;
-        self.check_trash_is_here(&below, known_volumes)?;
+        let (page, rev) = self.context.read_state(request.freshness, page).await?;
+        check_trash_is_here(&self.context, &below, known_volumes)?;
         Ok(Response::new(pb::ListTrashReply { rev, ..page }))
     }
 
@@ -253,29 +252,29 @@ impl pb::master_server::Master for Service {
             true => Command::PutBack { entry, target, as_old_version: request.as_old_version },
             false => Command::Undelete { entry, target },
         };
-        let restored = self.propose_mutation(request.request, command).await?;
+        let restored = self.context.propose_mutation(request.request, command).await?;
         Ok(Response::new(convert::entry_reply(restored)?))
     }
 
     async fn expedite(&self, request: Request<pb::ExpediteRequest>) -> Answer<pb::RevReply> {
         let request = request.into_inner();
         let command = Command::Expedite { entry: EntryId::from_raw(request.id) };
-        let rev = self.propose_mutation(request.request, command).await?.rev;
+        let rev = self.context.propose_mutation(request.request, command).await?.rev;
         Ok(Response::new(pb::RevReply { rev }))
     }
 
     async fn add_chunk(&self, request: Request<pb::AddChunkRequest>) -> Answer<pb::AddChunkReply> {
         let request = request.into_inner();
-        let reign = self.leader.require_leadership()?;
+        let reign = self.context.require_leadership()?;
         let file = EntryId::from_raw(request.file);
         self.wait_for_earlier_chunks(file, request.expected_count).await;
-        if self.parts.writers.is_blocked(file) {
+        if self.context.parts.writers.is_blocked(file) {
             return Err(busy_error(file, "a deletion, truncation or snapshot is under way").into());
         }
         // Look the file up in the newest state: a new leader may not have applied the file's creation yet.
         let expected_count = request.expected_count;
         let wanted = ChunkIndex::from_raw(expected_count);
-        self.note_write(file, format_args!("write chunk {expected_count} of {file}"));
+        self.context.note_write(file, format_args!("write chunk {expected_count} of {file}"));
         let lookup = |view: &ReadView| {
             let entry = permissions::file_for(view, file, DataUse::Write)?;
             let existing = read::file_chunks(view, file, wanted, 1)?.into_iter().next();
@@ -293,15 +292,19 @@ impl pb::master_server::Master for Service {
             }
             Ok((entry, existing))
         };
-        let ((entry, existing), _) = self.read_state(None, lookup).await?;
+        let ((entry, existing), _) = self.context.read_state(None, lookup).await?;
         let (index, handle) = match existing {
             // The chunk exists, so no command is needed. This works even if the masters' disks are nearly full.
             Some((index, chunk)) => (index, chunk.handle),
             None => {
-                self.parts.leases.end_appends_before(&reign, ChunkPosition { file, index: wanted }).await?;
-                let (members, primary) = self.place_new_chunk(entry.replication, &[])?;
+                self.context
+                    .parts
+                    .leases
+                    .end_appends_before(&reign, ChunkPosition { file, index: wanted })
+                    .await?;
+                let (members, primary) = place_new_chunk(&self.context, entry.replication, &[])?;
                 let command = Command::AddChunk { file, expected_count, members, primary };
-                let applied = self.propose_mutation(request.request, command).await?.applied;
+                let applied = self.context.propose_mutation(request.request, command).await?.applied;
                 let Applied::ChunkAdded { index, handle, .. } = applied else {
                     return Err(convert::unexpected_answer_error(&applied).into());
                 };
@@ -309,22 +312,22 @@ impl pb::master_server::Master for Service {
             }
         };
         let position = ChunkPosition { file, index };
-        let leased = self.parts.leases.unshare_and_lease_chunk(&reign, position, handle, None).await;
-        let leased = leased.map_err(|error| self.blame_full_servers(error))?;
-        let lease = Some(self.with_write_chunk_tokens(self.lease_message(&leased), position.file)?);
+        let leased = self.context.parts.leases.unshare_and_lease_chunk(&reign, position, handle, None).await;
+        let leased = leased.map_err(|error| blame_full_servers(&self.context, error))?;
+        let lease = Some(self.chunks.with_write_chunk_tokens(self.lease_message(&leased), position.file)?);
         let rev = self.applied_rev();
         Ok(Response::new(pb::AddChunkReply { index: index.raw(), lease, rev }))
     }
 
     async fn find_lease(&self, request: Request<pb::FindLeaseRequest>) -> Answer<pb::FindLeaseReply> {
         let request = request.into_inner();
-        let reign = self.leader.require_leadership()?;
+        let reign = self.context.require_leadership()?;
         let position = convert::parse_chunk_position(&request)?;
         let wanted = if request.reads { DataUse::Read } else { DataUse::Write };
         if request.reads {
-            self.note_lookup_by_id("read", position.file);
+            note_lookup_by_id("read", position.file);
         } else {
-            self.note_write(
+            self.context.note_write(
                 position.file,
                 format_args!("write chunk {} of {}", request.index, position.file),
             );
@@ -336,7 +339,7 @@ impl pb::master_server::Master for Service {
             }
             Ok(read::file_chunks(view, position.file, position.index, 1)?.into_iter().next())
         };
-        let (chunk, rev) = self.read_state(None, chunk).await?;
+        let (chunk, rev) = self.context.read_state(None, chunk).await?;
         let what = || format!("chunk {} of file {}", request.index, request.file);
         let (_, chunk) = chunk.ok_or_else(|| Error::NotFound { what: what() })?;
         if request.reads && chunk.references > 1 {
@@ -344,18 +347,18 @@ impl pb::master_server::Master for Service {
         }
         let handle = chunk.handle;
         if request.renews
-            && (request.handle != handle.raw() || self.parts.leases.running_lease(handle)?.is_none())
+            && (request.handle != handle.raw() || self.context.parts.leases.running_lease(handle)?.is_none())
         {
             return Ok(Response::new(pb::FindLeaseReply { lease: None, rev }));
         }
         let hint = convert::parse_failure_hint(&request, handle);
         if request.reads {
-            self.parts.primaries.ensure_active_primary(&reign, handle).await?;
+            self.context.parts.primaries.ensure_active_primary(&reign, handle).await?;
             return Ok(Response::new(pb::FindLeaseReply { lease: None, rev: self.applied_rev() }));
         }
-        let leased = self.parts.leases.unshare_and_lease_chunk(&reign, position, handle, hint).await;
-        let leased = leased.map_err(|error| self.blame_full_servers(error))?;
-        let lease = Some(self.with_write_chunk_tokens(self.lease_message(&leased), position.file)?);
+        let leased = self.context.parts.leases.unshare_and_lease_chunk(&reign, position, handle, hint).await;
+        let leased = leased.map_err(|error| blame_full_servers(&self.context, error))?;
+        let lease = Some(self.chunks.with_write_chunk_tokens(self.lease_message(&leased), position.file)?);
         Ok(Response::new(pb::FindLeaseReply { lease, rev: self.applied_rev() }))
     }
 
@@ -363,53 +366,58 @@ impl pb::master_server::Master for Service {
         let request = request.into_inner();
         // Guard link_reads_other_files: a link has no actor, so no mode would stop it.
         if let Caller::Link(secret) = current_call().caller {
-            return Ok(Response::new(Box::pin(self.locate_shared_file(secret, request)).await?));
+            return Ok(Response::new(Box::pin(self.sharing.locate_shared_file(secret, request)).await?));
         }
         let file = EntryId::from_raw(request.file);
-        self.note_lookup_by_id("locate the data of", file);
-        let (page, rev) = self.read_state(request.freshness, |view| chunks_to_locate(view, &request)).await?;
-        Ok(Response::new(self.locate_reply(&page, rev)?))
+        note_lookup_by_id("locate the data of", file);
+        let (page, rev) =
+            self.context.read_state(request.freshness, |view| chunks_to_locate(view, &request)).await?;
+        Ok(Response::new(self.chunks.locate_reply(&page, rev)?))
     }
 
     async fn check_chunks(&self, request: Request<pb::CheckChunksRequest>) -> Answer<pb::CheckChunksReply> {
-        Ok(Response::new(self.find_unhealthy_chunks(request.into_inner()).await?))
+        Ok(Response::new(self.admin.find_unhealthy_chunks(request.into_inner()).await?))
     }
 
     async fn inspect_chunk(
         &self,
         request: Request<pb::InspectChunkRequest>,
     ) -> Answer<pb::InspectChunkReply> {
-        Ok(Response::new(self.inspect_chunk_replicas(request.into_inner()).await?))
+        Ok(Response::new(self.admin.inspect_chunk_replicas(request.into_inner()).await?))
     }
 
     async fn accept_replica(
         &self,
         request: Request<pb::AcceptReplicaRequest>,
     ) -> Answer<pb::AcceptReplicaReply> {
-        Ok(Response::new(self.accept_partial_replica(request.into_inner()).await?))
+        Ok(Response::new(self.admin.accept_partial_replica(request.into_inner()).await?))
     }
 
     async fn list_orphans(&self, request: Request<pb::ListOrphansRequest>) -> Answer<pb::ListOrphansReply> {
-        Ok(Response::new(self.list_orphans_page(&request.into_inner()).await?))
+        Ok(Response::new(self.admin.list_orphans_page(&request.into_inner()).await?))
     }
 
     async fn release_orphans(&self, request: Request<pb::ReleaseOrphansRequest>) -> Answer<pb::RevReply> {
-        self.leader.require_leadership()?;
-        self.check_no_orphan_is_locked().await?;
-        let rev = self.propose_mutation(request.into_inner().request, Command::ReleaseSkipped {}).await?.rev;
+        self.context.require_leadership()?;
+        self.files.check_no_orphan_is_locked().await?;
+        let rev = self
+            .context
+            .propose_mutation(request.into_inner().request, Command::ReleaseSkipped {})
+            .await?
+            .rev;
         tracing::warn!("an operator let chunkservers delete all orphans");
         Ok(Response::new(pb::RevReply { rev }))
     }
 
     async fn cluster_status(&self, _: Request<pb::ClusterStatusRequest>) -> Answer<pb::ClusterStatusReply> {
-        Ok(Response::new(self.status_reply().await?))
+        Ok(Response::new(self.admin.status_reply().await?))
     }
 
     async fn cluster_details(
         &self,
         _: Request<pb::ClusterDetailsRequest>,
     ) -> Answer<pb::ClusterDetailsReply> {
-        Ok(Response::new(self.details_reply().await?))
+        Ok(Response::new(self.admin.details_reply().await?))
     }
 
     async fn set_min_replicas(&self, request: Request<pb::SetMinReplicasRequest>) -> Answer<pb::RevReply> {
@@ -421,26 +429,27 @@ impl pb::master_server::Master for Service {
             ))
             .into());
         }
-        let rev = self.propose_mutation(request.request, Command::SetMinReplicas { replicas }).await?.rev;
+        let rev =
+            self.context.propose_mutation(request.request, Command::SetMinReplicas { replicas }).await?.rev;
         tracing::info!(replicas, "an operator changed the number of live replicas that a write needs");
         Ok(Response::new(pb::RevReply { rev }))
     }
 
     async fn disk_free(&self, _: Request<pb::DiskFreeRequest>) -> Answer<pb::DiskFreeReply> {
-        self.leader.require_leadership()?;
-        let ((), rev) = self.read_state(None, |_| Ok(())).await?;
-        Ok(Response::new(pb::DiskFreeReply { servers: self.server_statuses()?, rev }))
+        self.context.require_leadership()?;
+        let ((), rev) = self.context.read_state(None, |_| Ok(())).await?;
+        Ok(Response::new(pb::DiskFreeReply { servers: self.context.server_statuses()?, rev }))
     }
 
     async fn misplaced_chunks(
         &self,
         request: Request<pb::MisplacedChunksRequest>,
     ) -> Answer<pb::MisplacedChunksReply> {
-        Ok(Response::new(self.list_misplaced_chunks(request.into_inner()).await?))
+        Ok(Response::new(self.admin.list_misplaced_chunks(request.into_inner()).await?))
     }
 
     async fn forget_server(&self, request: Request<pb::ForgetServerRequest>) -> Answer<pb::RevReply> {
-        Ok(Response::new(self.forget_lost_server(request.into_inner()).await?))
+        Ok(Response::new(self.admin.forget_lost_server(request.into_inner()).await?))
     }
 
     async fn hold_version(&self, request: Request<pb::HoldVersionRequest>) -> Answer<pb::HoldVersionReply> {
@@ -450,7 +459,7 @@ impl pb::master_server::Master for Service {
         } else {
             "let the cluster version rise"
         });
-        let version = self.node.hold_version(hold).await?;
+        let version = self.context.node.hold_version(hold).await?;
         if hold {
             tracing::info!(version, "an operator keeps the cluster version from rising");
         } else {
@@ -460,12 +469,23 @@ impl pb::master_server::Master for Service {
     }
 }
 
-impl Service {
+impl MasterService {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        admin: Arc<AdminService>,
+        chunks: Arc<ChunkAccess>,
+        files: Arc<FileService>,
+        sharing: Arc<SharingService>,
+        traces: Arc<TraceService>,
+    ) -> Self {
+        Self { context, admin, chunks, files, sharing, traces }
+    }
+
     /// A client that makes a hole asks for several chunks at a time, but they can only be added in order.
     async fn wait_for_earlier_chunks(&self, file: EntryId, expected_count: u32) {
-        let mut applied = self.node.watch_applied_index();
+        let mut applied = self.context.node.watch_applied_index();
         let is_early = || {
-            permissions::file_for(&self.caller_view(), file, DataUse::Write).is_ok_and(|entry| {
+            permissions::file_for(&self.context.caller_view(), file, DataUse::Write).is_ok_and(|entry| {
                 (1..=EARLIER_CHUNKS_MAX).contains(&expected_count.saturating_sub(entry.chunk_count))
             })
         };
@@ -477,7 +497,7 @@ impl Service {
     /// The log index that is returned with a new lease. The state at this index includes the lease's grant. A client
     /// never reads a state before an index that it has seen, so it always sees the grant (promise P8).
     fn applied_rev(&self) -> u64 {
-        self.node.view().applied().raw()
+        self.context.view().applied().raw()
     }
 
     fn lease_message(&self, leased: &ClientLease) -> pb::Lease {
@@ -485,104 +505,65 @@ impl Service {
             handle: leased.handle.raw(),
             version: leased.version.raw(),
             primary: leased.primary.raw(),
-            replicas: leased.members.iter().map(|server| self.soft.describe_server(*server)).collect(),
+            replicas: leased
+                .members
+                .iter()
+                .map(|server| self.context.soft.describe_server(*server))
+                .collect(),
             remaining_ms: to_millis(leased.remaining),
-            decisions: read::decision_count(&self.node.view(), leased.handle).unwrap_or_default(),
+            decisions: read::decision_count(&self.context.view(), leased.handle).unwrap_or_default(),
             passes: Vec::new(),
         }
     }
+}
 
-    /// Milliseconds from now to a date.
-    pub(crate) fn millis_until(&self, date: UnixMs) -> u64 {
-        to_millis(date.since(self.environment.clock.wall()))
-    }
-
-    /// Chooses servers for the replicas of a new chunk; the first of them is the primary.
-    pub(crate) fn place_new_chunk(&self, goal: u32, late: &[ServerId]) -> Result<(Vec<ServerId>, ServerId)> {
-        let salt = self.environment.random.bits64();
-        let placed = self.soft.with(|cluster, view, now| {
-            let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
-            let mut candidates = cluster.nearby_candidates(
-                NewReplicas { members: &[], goal, chunk_bytes, salt },
-                &BTreeSet::new(),
-                now,
-            );
-            for server in plan::placement::mark_late_servers(&mut candidates, late, goal as usize) {
-                metrics::counter!("gfs_late_server_reports_total", "server" => server.to_string())
-                    .increment(1);
-            }
-            let enough = goal.min(read::min_replicas(view)?);
-            let wanted = Wanted { goal: goal as usize, least: enough as usize };
-            let members = plan::placement::pick_for_new_chunk(&candidates, wanted, salt);
-            match members.first().copied() {
-                Some(primary) if members.len() >= enough as usize => {
-                    cluster.servers.count_placements(&members);
-                    Ok((members, primary))
-                }
-                Some(_) | None => {
-                    let alive = u32::try_from(members.len()).unwrap_or(u32::MAX);
-                    Err(Error::NotEnoughServers { wanted: enough, alive })
-                }
-            }
-        });
-        placed.map_err(|error| self.blame_full_servers(error))
-    }
-
-    /// Turns a lack of servers into [`Error::DiskFull`] if they are full. Clients give up at once after that error.
-    fn blame_full_servers(&self, error: Error) -> Error {
-        let is_starting = !self.soft.servers_had_time_to_report();
-        let full = self.soft.with(|cluster, view, now| {
-            let chunk_bytes = read::settings(view).ok()?.chunk_bytes.raw();
-            if let Error::NoReplica { handle } = error {
-                return cluster.servers.full_member_to_blame(
-                    &read::chunk(view, handle).ok()?.members,
-                    chunk_bytes,
-                    now,
-                );
-            }
-            let Error::NotEnoughServers { wanted, alive } = error else { return None };
-            let mut rows = if is_starting { read::servers(view).ok()? } else { Vec::new() };
-            rows.retain(|row| !row.is_forgotten() && cluster.server(row.server).is_none());
-            let shortage = Shortage { wanted: wanted as usize, usable: alive as usize, unheard: rows.len() };
-            cluster.full_server_to_blame(shortage, chunk_bytes, now)
-        });
-        full.map_or(error, |server| Error::DiskFull { server })
-    }
-
-    /// Where a chunk can be read.
-    pub(crate) fn locate_chunk(&self, index: ChunkIndex, chunk: &Chunk) -> pb::ChunkLocation {
-        let salt = self.environment.random.bits64();
-        let mut alive: Vec<(bool, u64, ServerId)> = self.soft.with(|cluster, _, now| {
-            let alive = chunk.members.iter().copied().filter(|server| cluster.servers.is_alive(*server, now));
-            alive
-                .map(|server| {
-                    (cluster.is_slow_or_draining(server), plan::tie_break_hash(salt, server.raw()), server)
-                })
-                .collect()
-        });
-        // Slow and drained servers come last. Distances are not known, so readers are spread evenly over the
-        // other servers.
-        alive.sort();
-        let wall = self.environment.clock.wall();
-        let running = chunk.lease.as_ref().filter(|lease| lease.expires_at > wall);
-        pb::ChunkLocation {
-            index: index.raw(),
-            handle: chunk.handle.raw(),
-            version: chunk.confirmed.raw(),
-            replicas: self.soft.describe_servers(alive.into_iter().map(|(_, _, server)| server)),
-            goal: chunk.goal,
-            primary: running.map(|lease| lease.primary.raw()).unwrap_or_default(),
-            members: u32::try_from(chunk.members.len()).unwrap_or(u32::MAX),
-            passes: Vec::new(),
-            data_shards: chunk.coded().map(|coded| pb::DataShards {
-                code: coded.code.raw(),
-                length: coded.length,
-                holders: coded
-                    .code
-                    .data_indexes()
-                    .map(|index| coded.holder(index).map_or(0, ServerId::raw))
-                    .collect(),
-            }),
+/// Chooses servers for the replicas of a new chunk; the first of them is the primary.
+pub(super) fn place_new_chunk(
+    context: &Context,
+    goal: u32,
+    late: &[ServerId],
+) -> Result<(Vec<ServerId>, ServerId)> {
+    let salt = context.environment.random.bits64();
+    let placed = context.soft.with(|cluster, view, now| {
+        let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
+        let mut candidates = cluster.nearby_candidates(
+            NewReplicas { members: &[], goal, chunk_bytes, salt },
+            &BTreeSet::new(),
+            now,
+        );
+        for server in plan::placement::mark_late_servers(&mut candidates, late, goal as usize) {
+            metrics::counter!("gfs_late_server_reports_total", "server" => server.to_string()).increment(1);
         }
-    }
+        let enough = goal.min(read::min_replicas(view)?);
+        let wanted = Wanted { goal: goal as usize, least: enough as usize };
+        let members = plan::placement::pick_for_new_chunk(&candidates, wanted, salt);
+        match members.first().copied() {
+            Some(primary) if members.len() >= enough as usize => {
+                cluster.count_placements(&members);
+                Ok((members, primary))
+            }
+            Some(_) | None => {
+                let alive = u32::try_from(members.len()).unwrap_or(u32::MAX);
+                Err(Error::NotEnoughServers { wanted: enough, alive })
+            }
+        }
+    });
+    placed.map_err(|error| blame_full_servers(context, error))
+}
+
+/// Turns a lack of servers into [`Error::DiskFull`] if they are full. Clients give up at once after that error.
+fn blame_full_servers(context: &Context, error: Error) -> Error {
+    let is_starting = !context.soft.servers_had_time_to_report();
+    let full = context.soft.with(|cluster, view, now| {
+        let chunk_bytes = read::settings(view).ok()?.chunk_bytes.raw();
+        if let Error::NoReplica { handle } = error {
+            return cluster.full_member_to_blame(&read::chunk(view, handle).ok()?.members, chunk_bytes, now);
+        }
+        let Error::NotEnoughServers { wanted, alive } = error else { return None };
+        let mut rows = if is_starting { read::servers(view).ok()? } else { Vec::new() };
+        rows.retain(|row| !row.is_forgotten() && cluster.server(row.server).is_none());
+        let shortage = Shortage { wanted: wanted as usize, usable: alive as usize, unheard: rows.len() };
+        cluster.full_server_to_blame(shortage, chunk_bytes, now)
+    });
+    full.map_or(error, |server| Error::DiskFull { server })
 }

@@ -1,16 +1,30 @@
 //! Calls of clients. `master.rs` has the service `Master`, which also has some calls of operators.
 //!
-//! May use: `admin`, `audit`, `messages`.
+//! May use: `admin`, `audit`, `chunk_tokens`, `context`, `messages`, `sharing`, `traces`, `volumes`.
 
 mod batches;
-pub(crate) mod caller;
 mod change_all;
-pub(crate) mod chunk_tokens;
-pub(crate) mod delegations;
-pub(crate) mod delete_and_replace;
-pub(crate) mod drafts;
-pub(crate) mod files;
+mod delete_and_replace;
+mod drafts;
+mod files;
 mod inherit;
-pub(crate) mod lookup;
+mod lookup;
 pub(crate) mod master;
-pub(crate) mod versions;
+mod versions;
+
+use std::sync::Arc;
+
+use crate::service::chunk_tokens::ChunkAccess;
+use crate::service::context::Context;
+
+/// The services `Files`, `Versions` and `Drafts`.
+pub(crate) struct FileService {
+    context: Arc<Context>,
+    chunks: Arc<ChunkAccess>,
+}
+
+impl FileService {
+    pub(super) fn new(context: Arc<Context>, chunks: Arc<ChunkAccess>) -> Self {
+        Self { context, chunks }
+    }
+}

@@ -16,24 +16,27 @@ use gfs_state::schema::file_versions::{Edition, EditionKey, ProtectionChange, Ve
 use gfs_state::{Applied, Command, Entry, Proposal, Rejected};
 use tonic::{Request, Response};
 
+use super::FileService;
+use crate::service::audit::note_lookup;
 use crate::service::messages::attributes;
-use crate::service::{Answer, CommittedCommand, Service};
+use crate::service::{Answer, CommittedCommand};
 
 #[gfs_proto::boxed]
-impl pb::versions_server::Versions for Service {
+impl pb::versions_server::Versions for FileService {
     async fn configure(&self, request: Request<pb::ConfigureVersionsRequest>) -> Answer<pb::FileReply> {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
         let versioning = request.versioning.map(pb::Versioning::try_from).transpose();
         let versioning = versioning.map_err(Error::bad_argument)?.map(Into::into);
         let lock = request.lock.map(attributes::parse_object_lock).transpose()?;
-        self.require_leader_at_version(VERSIONS_LEVEL).await?;
+        self.context.require_leader_at_version(VERSIONS_LEVEL).await?;
         // The command needs complete totals. A cluster that was just created lacks one step, which the leader takes only later.
-        let is_counting = read::uncounted_entries(&self.node.view()).map_err(Error::from)?.is_some();
+        let is_counting = read::uncounted_entries(&self.context.view()).map_err(Error::from)?.is_some();
         if is_counting {
             let step = Command::Fill { limit: FILL_ROWS_MAX };
-            self.node
-                .propose(Proposal::internal(self.node.date().await, step))
+            self.context
+                .node
+                .propose(Proposal::internal(self.context.node.date().await, step))
                 .await?
                 .1
                 .map_err(Error::from)?;
@@ -45,7 +48,7 @@ impl pb::versions_server::Versions for Service {
     async fn look(&self, request: Request<pb::LookVersionRequest>) -> Answer<pb::VersionReply> {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
-        self.note_lookup("look up a version of", || at.clone());
+        note_lookup("look up a version of", || at.clone());
         let names = attributes::check_extended_names(&request.extended)?;
         let look = |view: &ReadView| {
             let path = VersionPath::find(view, &at)?;
@@ -72,14 +75,14 @@ impl pb::versions_server::Versions for Service {
                 }
             }
         };
-        let (version, rev) = self.read_state(request.freshness, look).await?;
+        let (version, rev) = self.context.read_state(request.freshness, look).await?;
         Ok(Response::new(pb::VersionReply { version: Some(version), rev }))
     }
 
     async fn list(&self, request: Request<pb::ListVersionsRequest>) -> Answer<pb::ListVersionsReply> {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
-        self.note_lookup("list the versions in", || at.clone());
+        note_lookup("list the versions in", || at.clone());
         let names = attributes::check_extended_names(&request.extended)?;
         let selection = parse_selection(&request)?;
         let list = |view: &ReadView| {
@@ -110,13 +113,13 @@ impl pb::versions_server::Versions for Service {
                 rev: 0,
             })
         };
-        let (reply, rev) = self.read_state(request.freshness, list).await?;
+        let (reply, rev) = self.context.read_state(request.freshness, list).await?;
         Ok(Response::new(pb::ListVersionsReply { rev, ..reply }))
     }
 
     async fn mark(&self, request: Request<pb::MarkDeletedRequest>) -> Answer<pb::RemoveReply> {
         let request = request.into_inner();
-        self.require_leader_at_version(VERSIONS_LEVEL).await?;
+        self.context.require_leader_at_version(VERSIONS_LEVEL).await?;
         let at = attributes::parse_address(request.at.as_ref())?;
         let command = Command::MarkDeleted { at: at.clone() };
         Ok(Response::new(removal_reply(
@@ -126,7 +129,7 @@ impl pb::versions_server::Versions for Service {
 
     async fn remove(&self, request: Request<pb::RemoveVersionRequest>) -> Answer<pb::RevReply> {
         let request = request.into_inner();
-        self.require_leader_at_version(VERSIONS_LEVEL).await?;
+        self.context.require_leader_at_version(VERSIONS_LEVEL).await?;
         let at = attributes::parse_address(request.at.as_ref())?;
         let version =
             request.version.ok_or_else(|| Error::bad_argument("the request lacks the version"))?.into();
@@ -140,14 +143,14 @@ impl pb::versions_server::Versions for Service {
                 .map(|one| (one.name, one.value.into()))
                 .collect(),
         };
-        let is_current = VersionPath::find(&self.node.view(), &at).is_ok_and(|path| {
+        let is_current = VersionPath::find(&self.context.view(), &at).is_ok_and(|path| {
             path.current().is_some_and(|file| [VersionId::Null, VersionId::File(file.id)].contains(&version))
         });
         let command = Command::RemoveVersion { at: at.clone(), version, options };
         // Writers of the current file keep their leases while old versions are removed.
         let removed = match is_current {
             true => self.end_leases_and_propose_unlink(request.request, &at, command).await?,
-            false => self.propose_mutation(request.request, command).await?,
+            false => self.context.propose_mutation(request.request, command).await?,
         };
         if let Applied::VersionRemoved { file: Some(file) } = removed.applied {
             self.end_leases_if_deleted(file).await?;
@@ -157,7 +160,7 @@ impl pb::versions_server::Versions for Service {
 
     async fn restore(&self, request: Request<pb::RestoreVersionRequest>) -> Answer<pb::FileReply> {
         let request = request.into_inner();
-        self.require_leader_at_version(VERSIONS_LEVEL).await?;
+        self.context.require_leader_at_version(VERSIONS_LEVEL).await?;
         let at = attributes::parse_address(request.at.as_ref())?;
         let command = Command::RestoreVersion { at: at.clone(), version: request.version.map(Into::into) };
         self.file_reply(self.end_leases_and_propose_unlink(request.request, &at, command).await?)
@@ -184,11 +187,11 @@ impl pb::versions_server::Versions for Service {
     }
 }
 
-impl Service {
+impl FileService {
     /// Refuses while a directory is locked: a backup lacks the files that were locked after it.
-    pub(crate) async fn check_no_orphan_is_locked(&self) -> Result<()> {
-        self.catch_up_with_leader().await?;
-        if read::directory_sums(&self.node.view(), EntryId::ROOT)?.locked > 0 {
+    pub(super) async fn check_no_orphan_is_locked(&self) -> Result<()> {
+        self.context.catch_up_with_leader().await?;
+        if read::directory_sums(&self.context.view(), EntryId::ROOT)?.locked > 0 {
             return Err(refusal(VersionRule::LockedOrphans, "a directory has an object lock").into());
         }
         Ok(())

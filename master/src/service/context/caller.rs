@@ -3,20 +3,16 @@
 
 use gfs_proto::access::{Caller, current_call};
 use gfs_proto::cache::BoundedCache;
-use gfs_proto::id::{ClientId, EntryId, LogIndex};
-use gfs_proto::time::UnixMs;
-use gfs_proto::{Error, Result, pb};
+use gfs_proto::id::{ClientId, EntryId};
+use gfs_proto::{Error, Result};
 use gfs_raft::ReadView;
-use gfs_state::lookup::permissions::{self, DataUse};
+use gfs_state::Command;
 use gfs_state::lookup::read;
 use gfs_state::schema::actor::Actor;
 use gfs_state::schema::table::SearchCache;
-use gfs_state::{Command, Proposal, Rejected, apply};
 use parking_lot::RwLock;
 
-use crate::leader::Truncation;
-use crate::service::messages::refusal::Refusal;
-use crate::service::{CommittedCommand, Service, parse_request_id};
+use super::Context;
 
 /// Maximum number of entries in `SearchedDirectories`: about 7 MiB.
 const SEARCHED_MAX: usize = 100_000;
@@ -38,7 +34,7 @@ impl SearchCache for SearchedDirectories {
 
 /// The user whose rights are checked against owners and modes; `None` if the caller is exempt from these checks.
 /// Callers that may not use the RPC at all were refused earlier.
-fn calling_actor() -> Option<Actor> {
+pub(crate) fn calling_actor() -> Option<Actor> {
     let Caller::User(user) = current_call().caller else { return None };
     Actor::of(&user)
 }
@@ -52,12 +48,12 @@ pub(crate) fn open_session_command(nonce: [u8; 16]) -> Command {
     }
 }
 
-impl Service {
+impl Context {
     /// This master's state, in which lookups check the caller's rights.
     pub(crate) fn caller_view(&self) -> ReadView {
         match calling_actor() {
-            Some(actor) => self.node.view().acting_for(actor, self.searched.clone()),
-            None => self.node.view(),
+            Some(actor) => self.view().acting_for(actor, self.searched.clone()),
+            None => self.view(),
         }
     }
 
@@ -67,7 +63,7 @@ impl Service {
     pub(crate) async fn check_session_is_callers(&self, client: ClientId) -> Result<()> {
         let Some(caller) = calling_actor() else { return Ok(()) };
         let is_callers = || {
-            let actor = read::session(&self.node.view(), client).ok().and_then(|session| session.owner.actor);
+            let actor = read::session(&self.view(), client).ok().and_then(|session| session.owner.actor);
             actor.is_some_and(|actor| actor.token == caller.token)
         };
         if is_callers() {
@@ -76,62 +72,5 @@ impl Service {
         // A new leader may not have applied the command that opened the session.
         self.catch_up_with_leader().await?;
         if is_callers() { Ok(()) } else { Err(Error::SessionExpired { client }) }
-    }
-
-    /// Returns `file`, whose leases must end before `command`; `None` if a dry run shows that the command will be
-    /// refused or was answered before. The dry run only keeps a user who may not run the command from ending other
-    /// users' leases. The real check comes when the command is applied.
-    pub(crate) async fn file_if_command_is_allowed(
-        &self,
-        file: Option<EntryId>,
-        request: Option<pb::RequestId>,
-        command: &Command,
-    ) -> Result<Option<EntryId>> {
-        if file.is_none() || calling_actor().is_none() {
-            return Ok(file);
-        }
-        let first_unacked = request.map_or(0, |request| request.first_unacked);
-        let request = parse_request_id(request)?;
-        self.check_session_is_callers(request.client).await?;
-        let now = UnixMs::default();
-        let proposal = Proposal { request: Some(request), first_unacked, now, command: command.clone() };
-        let would_succeed = || {
-            let view = self.node.view();
-            let index = LogIndex::from_raw(view.applied().raw().saturating_add(1));
-            let outcome = apply(&view, index, &proposal);
-            // These refusals mean that the rights were sufficient, and that the command will be tried again.
-            let may_wait = matches!(
-                outcome.reply,
-                Err(Rejected::Claimed { .. } | Rejected::Frozen { .. } | Rejected::Unfinished { .. })
-            );
-            outcome.decided_at == index && (outcome.reply.is_ok() || may_wait)
-        };
-        if would_succeed() {
-            return Ok(file);
-        }
-        self.catch_up_with_leader().await?;
-        Ok(file.filter(|_| would_succeed()))
-    }
-
-    /// Checks the caller's rights before a truncation freezes and copies chunks. Call `catch_up_with_leader` first. If
-    /// the request is a repeat and the caller has lost the right to write since, returns the stored answer.
-    pub(crate) async fn check_truncation(
-        &self,
-        truncation: Truncation,
-    ) -> Result<Option<CommittedCommand>, Refusal> {
-        if calling_actor().is_none() {
-            return Ok(None);
-        }
-        let Truncation { request, file, .. } = truncation;
-        self.check_session_is_callers(request.id.client).await?;
-        {
-            let view = self.caller_view();
-            let Err(rejected) = permissions::check_file(&view, file, DataUse::Write) else { return Ok(None) };
-            if !matches!(read::stored_reply(&view, request.id.client, request.id.sequence), Ok(Some(_))) {
-                return Err(Refusal::at_rev(rejected, view.applied()));
-            }
-        }
-        let repeated = self.parts.truncations.command_for_repeat(truncation)?;
-        self.propose(Some(request.id), request.first_unacked, repeated).await.map(Some)
     }
 }

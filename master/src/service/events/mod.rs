@@ -1,10 +1,12 @@
 //! The service `Events` (docs/develop/decisions/0057). The masters keep nothing for a single watcher: it brings its position
 //! with each call.
 //!
-//! May use: `audit`, `messages`.
+//! May use: `audit`, `context`, `messages`.
 
-mod queues;
-pub(super) mod watchers;
+pub(super) mod queues;
+mod watchers;
+
+use std::sync::Arc;
 
 use gfs_proto::id::EntryId;
 use gfs_proto::{Result, fault, pb};
@@ -14,19 +16,26 @@ use gfs_state::schema::events::{Event, EventKind, EventPosition};
 use gfs_state::{Command, Proposal};
 use tonic::{Request, Response};
 
+use crate::service::Answer;
+use crate::service::context::Context;
 use crate::service::messages::attributes;
-use crate::service::{Answer, Service};
+
+/// The service `Events`.
+pub(crate) struct EventService {
+    context: Arc<Context>,
+    watchers: watchers::Watchers,
+}
 
 #[gfs_proto::boxed]
-impl pb::events_server::Events for Service {
+impl pb::events_server::Events for EventService {
     async fn watch(&self, request: Request<pb::WatchDirectoryRequest>) -> Answer<pb::WatchDirectoryReply> {
         let at = attributes::parse_address(request.into_inner().at.as_ref())?;
-        self.require_leader_at_version(EVENTS_LEVEL).await?;
+        self.context.require_leader_at_version(EVENTS_LEVEL).await?;
         Ok(Response::new(self.watch_directory(&at).await?))
     }
 
     async fn read(&self, request: Request<pb::ReadEventsRequest>) -> Answer<pb::ReadEventsReply> {
-        self.require_leader_at_version(EVENTS_LEVEL).await?;
+        self.context.require_leader_at_version(EVENTS_LEVEL).await?;
         Ok(Response::new(self.read_events(&request.into_inner()).await?))
     }
 
@@ -48,11 +57,20 @@ impl pb::events_server::Events for Service {
     }
 }
 
-impl Service {
+impl EventService {
+    pub(super) fn new(context: Arc<Context>) -> Self {
+        Self { context, watchers: Default::default() }
+    }
+
+    pub(super) fn watcher_count(&self) -> usize {
+        self.watchers.count()
+    }
+
     /// The commands of queues have no session, because a repeat changes nothing. So the handlers check the rights.
     async fn propose_for_queue(&self, command: Command) -> Result<()> {
-        let _permit = self.acquire_call_permit()?;
-        let (index, applied) = self.node.propose(Proposal::internal(self.node.date().await, command)).await?;
+        let _permit = self.context.acquire_call_permit()?;
+        let (index, applied) =
+            self.context.node.propose(Proposal::internal(self.context.node.date().await, command)).await?;
         crate::service::audit::note_index(index);
         Ok(applied.map(drop)?)
     }

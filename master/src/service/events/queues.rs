@@ -11,9 +11,10 @@ use gfs_state::lookup::{events, path_walk, read};
 use gfs_state::schema::events::EventQueue;
 use gfs_state::{Address, Command, Rejected, View};
 
-use super::{describe_position, open_queue_command, parse_position};
+use super::{EventService, describe_position, open_queue_command, parse_position};
+use crate::service::context::Context;
 use crate::service::messages::refusal::Refusal;
-use crate::service::{Service, audit, to_millis};
+use crate::service::{audit, to_millis};
 
 /// Longer errors and paths are cut, so that the list of all queues fits into one message.
 const TEXT_BYTES_MAX: usize = 400;
@@ -47,10 +48,10 @@ fn describe_queue(view: &dyn View, queue: EventQueue, date: UnixMs) -> Result<pb
     })
 }
 
-impl Service {
+impl EventService {
     pub(super) async fn open_or_close_queue(&self, request: pb::SetEventQueueRequest) -> Result<()> {
         let (directory, webhook) = (EntryId::from_raw(request.directory), parse_webhook(request.webhook)?);
-        self.leader.require_leadership()?;
+        self.context.require_leadership()?;
         let command = if request.is_open {
             open_queue_command(directory, webhook, 0)
         } else {
@@ -64,8 +65,8 @@ impl Service {
         &self,
         only_unattended: bool,
     ) -> Result<Vec<pb::EventQueue>, Refusal> {
-        self.leader.require_leadership()?;
-        let date = self.node.date().await;
+        self.context.require_leadership()?;
+        let date = self.context.node.date().await;
         let is_unattended = |queue: &EventQueue| {
             (queue.count() > 0 || queue.delivery.lost_since.is_some())
                 && events::sender_at(queue, date).is_none()
@@ -76,8 +77,11 @@ impl Service {
             wanted.map(|queue| describe_queue(view, queue, date)).collect()
         };
         // Gateways ask each second, and again if the answer was old.
-        let listed =
-            if only_unattended { self.read_present_state(list) } else { self.read_state(None, list).await };
+        let listed = if only_unattended {
+            self.context.read_present_state(list)
+        } else {
+            self.context.read_state(None, list).await
+        };
         Ok(listed?.0)
     }
 
@@ -91,29 +95,29 @@ impl Service {
         let command =
             Command::NoteDelivery { directory, webhook: webhook.clone(), sender, sent, error, made_up_for };
         self.propose_for_queue(command).await?;
-        let date = self.node.date().await;
+        let date = self.context.node.date().await;
         let describe = |view: &gfs_raft::ReadView| {
             let queue = events::queue(view, directory, &webhook)?;
             describe_queue(view, queue.ok_or(Rejected::NoSuchEntry { entry: directory })?, date)
         };
-        Ok(self.read_present_state(describe)?.0)
+        Ok(self.context.read_present_state(describe)?.0)
     }
+}
 
-    /// How each webhook fares in this group, by its name.
-    pub(in crate::service) fn measure_webhooks(&self) -> Result<BTreeMap<String, WebhookFacts>> {
-        let (view, date) = (self.node.view(), self.environment.clock.wall());
-        let mut webhooks: BTreeMap<String, WebhookFacts> = BTreeMap::new();
-        for queue in events::queues(&view)?.into_iter().filter(is_for_webhook) {
-            let oldest = events::first_event(&view, &queue)?;
-            let facts = webhooks.entry(queue.webhook.clone()).or_default();
-            facts.waiting += queue.count();
-            facts.behind = facts.behind.max(oldest.map(|event| date.since(event.date)).unwrap_or_default());
-            facts.is_failing |= queue.delivery.error.is_some();
-            facts.lost += queue.delivery.lost;
-            facts.has_open_loss |= queue.delivery.lost_since.is_some();
-            let since_loss = queue.delivery.lost_at.map(|at| date.since(at));
-            facts.since_loss = facts.since_loss.into_iter().chain(since_loss).min();
-        }
-        Ok(webhooks)
+/// How each webhook fares in this group, by its name.
+pub(crate) fn measure_webhooks(context: &Context) -> Result<BTreeMap<String, WebhookFacts>> {
+    let (view, date) = (context.view(), context.wall());
+    let mut webhooks: BTreeMap<String, WebhookFacts> = BTreeMap::new();
+    for queue in events::queues(&view)?.into_iter().filter(is_for_webhook) {
+        let oldest = events::first_event(&view, &queue)?;
+        let facts = webhooks.entry(queue.webhook.clone()).or_default();
+        facts.waiting += queue.count();
+        facts.behind = facts.behind.max(oldest.map(|event| date.since(event.date)).unwrap_or_default());
+        facts.is_failing |= queue.delivery.error.is_some();
+        facts.lost += queue.delivery.lost;
+        facts.has_open_loss |= queue.delivery.lost_since.is_some();
+        let since_loss = queue.delivery.lost_at.map(|at| date.since(at));
+        facts.since_loss = facts.since_loss.into_iter().chain(since_loss).min();
     }
+    Ok(webhooks)
 }

@@ -14,9 +14,9 @@ use gfs_state::schema::reply::Denial;
 use gfs_state::{Address, Entry, Rejected, View};
 use parking_lot::Mutex;
 
-use super::{describe_event, describe_position, open_queue_command, parse_position};
+use super::{EventService, describe_event, describe_position, open_queue_command, parse_position};
 use crate::leader::busy_error;
-use crate::service::Service;
+use crate::service::audit::{note_lookup, note_lookup_by_id};
 use crate::service::messages::refusal::Refusal;
 
 /// How long a call waits for an event.
@@ -77,9 +77,9 @@ fn check_has_no_volume(view: &dyn View, directory: &Entry) -> Result<()> {
     )))
 }
 
-impl Service {
+impl EventService {
     pub(super) async fn watch_directory(&self, at: &Address) -> Result<pb::WatchDirectoryReply, Refusal> {
-        self.note_lookup("watch", || at.clone());
+        note_lookup("watch", || at.clone());
         let find = |view: &ReadView| {
             let directory = path_walk::look_up(view, at)?;
             if !directory.is_directory() {
@@ -92,8 +92,8 @@ impl Service {
                 directory,
             ))
         };
-        let ((queue, path, directory), _) = self.read_state(None, find).await?;
-        check_has_no_volume(&self.node.view(), &directory)?;
+        let ((queue, path, directory), _) = self.context.read_state(None, find).await?;
+        check_has_no_volume(&self.context.view(), &directory)?;
         let end = match queue {
             Some(queue) => self.renew_if_due(&queue).await.map(|()| queue.end)?,
             None => {
@@ -103,7 +103,8 @@ impl Service {
                     self.calling_token().unwrap_or(0),
                 ))
                 .await?;
-                let (queue, _) = self.read_present_state(|view| events::queue(view, directory.id, ""))?;
+                let (queue, _) =
+                    self.context.read_present_state(|view| events::queue(view, directory.id, ""))?;
                 queue.ok_or(Error::NotFound { what: at.to_string() })?.end
             }
         };
@@ -111,11 +112,11 @@ impl Service {
     }
 
     fn calling_token(&self) -> Option<u64> {
-        self.caller_view().actor().map(|actor| actor.token)
+        self.context.caller_view().actor().map(|actor| actor.token)
     }
 
     async fn renew_if_due(&self, queue: &EventQueue) -> Result<()> {
-        if self.node.date().await.since(queue.used_at) < RENEWAL_PERIOD {
+        if self.context.node.date().await.since(queue.used_at) < RENEWAL_PERIOD {
             return Ok(());
         }
         match self
@@ -133,16 +134,16 @@ impl Service {
         request: &pb::ReadEventsRequest,
     ) -> Result<pb::ReadEventsReply, Refusal> {
         let (directory, is_watcher) = (EntryId::from_raw(request.directory), request.webhook.is_empty());
-        self.note_lookup_by_id("watch", directory);
+        note_lookup_by_id("watch", directory);
         let _place = is_watcher.then(|| self.watchers.admit(self.calling_token())).transpose()?;
         let waited = tokio::time::Instant::now() + WAIT;
         // An older state would take a valid position for a gap.
-        self.catch_up_with_leader().await?;
+        self.context.catch_up_with_leader().await?;
         let mut is_last_try = !request.waits;
         loop {
-            let rung = self.node.event_bell(directory).notified();
+            let rung = self.context.node.event_bell(directory).notified();
             let turn = if is_watcher { Some(self.watchers.turn.lock().await) } else { None };
-            let ((reply, queue), rev) = self.read_present_state(|view| read_page(view, request))?;
+            let ((reply, queue), rev) = self.context.read_present_state(|view| read_page(view, request))?;
             drop(turn);
             if is_last_try || reply.is_closed || reply.has_gap || reply.next != request.after {
                 if let Some(queue) = queue.filter(|_| is_watcher) {
@@ -157,7 +158,7 @@ impl Service {
 
     /// A watcher of a deleted directory gets the remaining events first.
     fn check_is_still_watchable(&self, directory: EntryId, has_read_all: bool) -> Result<()> {
-        let view = self.node.view();
+        let view = self.context.view();
         if has_read_all && !read::has_path(&view, directory)? {
             return Err(Rejected::NoSuchEntry { entry: directory }.into());
         }

@@ -11,7 +11,8 @@ use gfs_state::schema::command::LOCKS_LEVEL;
 use gfs_state::schema::locks::HolderInfo;
 use gfs_state::{Rejected, View};
 
-use crate::service::{Service, to_millis};
+use super::LockService;
+use crate::service::to_millis;
 
 /// Maximum size of an answer, in locks and in the bytes of their paths.
 const LISTED_MAX: usize = 2000;
@@ -24,15 +25,14 @@ pub(super) fn weakest(file: EntryId) -> LockTarget {
     LockTarget { file, kind: LockKind::Flock }
 }
 
-impl Service {
+impl LockService {
     /// `file` is 0 for all files.
     pub(super) async fn list_locks(&self, file: u64) -> Result<pb::LockList> {
-        let reign = self.leader.require_leadership()?;
-        let _permit = self.acquire_call_permit()?;
-        self.node.require_level(LOCKS_LEVEL).await?;
-        self.catch_up_with_leader().await?;
-        let (now, date, view) =
-            (self.environment.clock.moment(), self.environment.clock.wall(), self.caller_view());
+        let reign = self.context.require_leadership()?;
+        let _permit = self.context.acquire_call_permit()?;
+        self.context.node.require_level(LOCKS_LEVEL).await?;
+        self.context.catch_up_with_leader().await?;
+        let (now, date, view) = (self.context.moment(), self.context.wall(), self.context.caller_view());
         let targets: BTreeSet<LockTarget> = match file {
             0 => locks::targets(&view, SEARCHED_MAX)?.into_iter().collect(),
             file => [LockKind::Flock, LockKind::Fcntl]

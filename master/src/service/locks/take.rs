@@ -14,9 +14,10 @@ use gfs_state::schema::command::LOCKS_LEVEL;
 use gfs_state::schema::locks::HolderInfo;
 use gfs_state::{Applied, Command};
 
+use super::LockService;
 use super::queues::{QueuedWait, Wait};
 use crate::cluster::Reign;
-use crate::service::Service;
+use crate::service::audit::note_lookup_by_id;
 use crate::service::messages::convert::unexpected_answer_error;
 
 /// How long a call that does not wait gives the holders to save and give back. After that the lock counts as in use.
@@ -34,10 +35,10 @@ struct Obstacle {
     is_in_use: bool,
 }
 
-impl Service {
+impl LockService {
     pub(super) async fn take_lock(&self, request: pb::LockRequest) -> Result<pb::LockReply> {
-        let reign = self.leader.require_leadership()?;
-        let began = self.environment.clock.moment();
+        let reign = self.context.require_leadership()?;
+        let began = self.context.moment();
         let wait = Wait {
             client: ClientId::from_raw(request.client),
             target: request.target.unwrap_or_default().into(),
@@ -59,23 +60,23 @@ impl Service {
         let mut widens = wait.about.keeps_unused && wait.waited_before.is_zero();
         loop {
             if reign.over.is_cancelled() {
-                return Err(self.leader.not_leader_error());
+                return Err(self.context.leader.not_leader_error());
             }
-            let held = locks::held_ranges(&self.node.view(), wait.target)?;
+            let held = locks::held_ranges(&self.context.view(), wait.target)?;
             let obstacles: BTreeMap<ClientId, LockRange> =
                 locks::obstacles(&held, wait.client, wait.range).collect();
             let obstacle = self.recall_or_end_holders(&queued, &obstacles, &reign).await?;
             if obstacle.is_none() && wait.only_tests {
                 return Ok(pb::LockReply::default());
             }
-            if obstacle.is_none() && !queued.must_yield(&held, self.environment.clock.moment()) {
+            if obstacle.is_none() && !queued.must_yield(&held, self.context.moment()) {
                 match self.propose_lock(&wait, widens, &reign).await? {
                     Some(grant) => return Ok(pb::LockReply { grant: Some(grant), obstacle: None }),
                     None => tracing::trace!(client = %wait.client, "another client was faster"),
                 }
             }
             widens = false;
-            let left = timeout.saturating_sub(self.environment.clock.moment().since(began));
+            let left = timeout.saturating_sub(self.context.moment().since(began));
             if left.is_zero() || (!wait.waits && obstacle.as_ref().is_some_and(|obstacle| obstacle.is_in_use))
             {
                 return Ok(pb::LockReply { grant: None, obstacle: obstacle.map(|obstacle| obstacle.found) });
@@ -87,18 +88,18 @@ impl Service {
     /// Checks the rights before any holder is asked: a user who may not lock must not make others save.
     async fn check_wait(&self, wait: &Wait) -> Result<()> {
         // A mount then locks on its own host, as it did before the upgrade began.
-        self.node.require_level_now(LOCKS_LEVEL).await?;
-        self.check_session_is_callers(wait.client).await?;
-        self.note_lookup_by_id("lock", wait.target.file);
+        self.context.node.require_level_now(LOCKS_LEVEL).await?;
+        self.context.check_session_is_callers(wait.client).await?;
+        note_lookup_by_id("lock", wait.target.file);
         // A test shows other locks, so it needs only the right to take the weakest one.
         let target = if wait.only_tests { super::list::weakest(wait.target.file) } else { wait.target };
         let check = || {
-            read::session(&self.node.view(), wait.client)?;
-            locks::check_may_lock(&self.caller_view(), target, wait.range.mode)
+            read::session(&self.context.view(), wait.client)?;
+            locks::check_may_lock(&self.context.caller_view(), target, wait.range.mode)
         };
         // A new leader may not have applied the log. A test is answered from this state alone, so that must be the newest.
         if wait.only_tests || check().is_err() {
-            self.catch_up_with_leader().await?;
+            self.context.catch_up_with_leader().await?;
             check()?;
         }
         Ok(())
@@ -113,12 +114,12 @@ impl Service {
     ) -> Result<Option<Obstacle>> {
         let (mut worst, mut recalled, mut silent) = (None::<Obstacle>, BTreeMap::new(), Vec::new());
         {
-            let view = self.node.view();
+            let view = self.context.view();
             for (&client, &range) in obstacles {
                 // The state may have moved on since the caller read it.
                 let Some(holder) = locks::holder(&view, client)? else { continue };
                 let is_open = read::session(&view, client).is_ok();
-                if is_open && self.lock_queues.try_give_up(client, reign, self.environment.clock.moment()) {
+                if is_open && self.lock_queues.try_give_up(client, reign, self.context.moment()) {
                     silent.push(client);
                 }
                 let can_give_back = is_open && holder.about.keeps_unused;
@@ -147,7 +148,7 @@ impl Service {
         let &Wait { client, target, range, .. } = wait;
         self.renew_or_end_holder(client, reign).await?;
         let command = Command::Lock { client, target, range, widens, about: wait.about.clone() };
-        let (rev, applied) = self.propose_once(None, 0, command).await?;
+        let (rev, applied) = self.context.propose_once(None, 0, command).await?;
         let applied = applied.map_err(Error::from)?;
         if matches!(applied, Applied::LockInUse {}) {
             return Ok(None);

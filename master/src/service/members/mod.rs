@@ -1,9 +1,9 @@
 //! Calls of the cluster's own servers: chunkservers and other masters.
 //!
-//! May use: `admin`, `audit`, `connections`, `messages`.
+//! May use: `audit`, `chunk_tokens`, `connections`, `context`, `locks`, `messages`, `volumes`.
 
 pub(crate) mod data_directories;
 pub(crate) mod heartbeats;
 pub(crate) mod peer;
-pub(crate) mod report_admission;
-pub(crate) mod siblings;
+mod report_admission;
+mod siblings;

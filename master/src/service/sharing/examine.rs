@@ -16,19 +16,18 @@ use gfs_state::schema::actor::Actor;
 use gfs_state::schema::share_links::ShareLink;
 use gfs_state::{Overlay, Rejected, View};
 
-use super::bucket_rules;
-use crate::service::Service;
-use crate::service::clients::master::chunks_to_locate;
+use super::{SharingService, bucket_rules};
+use crate::service::chunk_tokens::chunks_to_locate;
 
 /// How long the root group waits for a volume: less than a client waits for the root group.
 pub(super) const VOLUME_TIMEOUT: Duration = Duration::from_millis(1500);
 
-impl Service {
+impl SharingService {
     /// The channel to the volume that has a file; `None` if this group has it.
     pub(super) fn channel_for(&self, file: u64) -> Result<Option<MasterChannel>> {
-        let list = volume_list(&self.node.view())?;
+        let list = volume_list(&self.context.view())?;
         let volume = list.in_tree().find(|row| row.group == Group::of_id(file));
-        volume.map(|row| self.channel_to(row)).transpose()
+        volume.map(|row| self.volumes.channel_to(row)).transpose()
     }
 
     /// Runs in the root group. Returns the state of each link, or an error if the volume with its file doesn't answer.
@@ -62,9 +61,9 @@ impl Service {
 
     /// The reasons that only the root group knows.
     pub(super) fn reason_to_pause(&self, link: &ShareLink) -> Result<Option<String>> {
-        let view = self.node.view();
+        let view = self.context.view();
         let expires = access::user(&view, &link.user)?.and_then(|row| row.user.expires);
-        if has_expired(expires, self.environment.clock.wall()) {
+        if has_expired(expires, self.context.wall()) {
             return Ok(Some(format!("the token of {} has expired", link.user)));
         }
         let reason = bucket_rules::reason_to_pause(&view, link)?;
@@ -89,8 +88,8 @@ impl Service {
         &self,
         request: &pb::ExamineLinksRequest,
     ) -> Result<Vec<pb::ExaminedLink>> {
-        self.catch_up_with_leader().await?;
-        let view = self.node.view();
+        self.context.catch_up_with_leader().await?;
+        let view = self.context.view();
         let secrets: Vec<Fingerprint> = Fingerprint::from_wire(&request.secret_hashes);
         let found = secrets.into_iter().map(|secret| self.examine_own_file(&view, secret, request)).collect();
         view.check().and(found)
@@ -102,7 +101,7 @@ impl Service {
         secret: Fingerprint,
         request: &pb::ExamineLinksRequest,
     ) -> Result<pb::ExaminedLink> {
-        let now = read::clock(view)?.max(self.environment.clock.wall());
+        let now = read::clock(view)?.max(self.context.wall());
         let link = share_links::find(view, secret)?.filter(|link| link.expires_at > now);
         let Some((link, Ok(file))) = link.as_ref().map(|link| (link, read::file_by_id(view, link.file)))
         else {
@@ -122,7 +121,7 @@ impl Service {
             found.paused = format!("{} can't read the file", link.user);
         } else if let Some(locate) = request.locate {
             let page = chunks_to_locate(view, &pb::LocateRequest { file: link.file.raw(), ..locate })?;
-            found.located = Some(self.locate_reply(&page, 0)?);
+            found.located = Some(self.chunks.locate_reply(&page, 0)?);
         }
         Ok(found)
     }

@@ -16,11 +16,10 @@ use gfs_state::schema::codec::decode;
 use gfs_state::schema::command::SHARING_LEVEL;
 use gfs_state::schema::share_links::ShareLink;
 
-use super::PAGE_ROWS;
 use super::examine::VOLUME_TIMEOUT;
-use crate::service::Service;
+use super::{PAGE_ROWS, SharingService};
 use crate::service::admin::access::parse_hash;
-use crate::service::audit::note_link;
+use crate::service::audit::{note_link, note_lookup_by_id};
 use crate::service::messages::convert::parse_path;
 
 /// Each directory above the file costs a row, and one command may have to end all links.
@@ -50,10 +49,10 @@ fn link_is_gone() -> Error {
     Error::NotFound { what: "the file of this share link".to_owned() }
 }
 
-impl Service {
+impl SharingService {
     pub(super) async fn add_share_link(&self, wanted: pb::AddLinkRequest) -> Result<pb::AddLinkReply> {
-        self.require_leader_at_version(SHARING_LEVEL).await?;
-        let settings = self.require_keys(Method::SharingAddLink).await?;
+        self.context.require_leader_at_version(SHARING_LEVEL).await?;
+        let settings = self.context.require_keys(Method::SharingAddLink).await?;
         let Caller::User(user) = current_call().caller else {
             return Err(Error::NotLoggedIn { what: "a share link needs a user: run `gfs login`".to_owned() });
         };
@@ -77,18 +76,18 @@ impl Service {
         } else {
             self.bind_to_own_file(request).await?
         };
-        let contact = Some(self.access.contact(Some(&settings)));
+        let contact = Some(self.context.access.contact(Some(&settings)));
         Ok(pb::AddLinkReply { link: Some(to_wire(&link, String::new())), contact, rev })
     }
 
     pub(super) async fn bind_to_own_file(&self, request: pb::BindLinkRequest) -> Result<(ShareLink, u64)> {
-        self.require_leader_at_version(SHARING_LEVEL).await?;
-        self.catch_up_with_leader().await?;
-        let (wanted, created_at) = (request.link.unwrap_or_default(), self.environment.clock.wall());
+        self.context.require_leader_at_version(SHARING_LEVEL).await?;
+        self.context.catch_up_with_leader().await?;
+        let (wanted, created_at) = (request.link.unwrap_or_default(), self.context.wall());
         let file = EntryId::from_raw(wanted.file);
-        self.note_lookup_by_id("share", file);
+        note_lookup_by_id("share", file);
         let way = {
-            let view = self.node.view();
+            let view = self.context.view();
             let user = access::user(&view, &request.user)?.filter(|row| row.user.id == request.token);
             let user =
                 user.ok_or_else(|| Error::unavailable("these masters have another token of this user"))?.user;
@@ -115,12 +114,12 @@ impl Service {
     }
 
     async fn store_link(&self, link: ShareLink, token: u64) -> Result<(ShareLink, u64)> {
-        if self.group()?.is_root()
+        if self.context.group()?.is_root()
             && let Some(reason) = self.reason_to_pause(&link)?
         {
             return Err(Error::Denied { what: format!("{} can't be shared, because {reason}", link.path) });
         }
-        let rev = self.propose(None, 0, Command::AddShareLink { link: link.clone(), token }).await?.rev;
+        let rev = self.context.commit(Command::AddShareLink { link: link.clone(), token }).await?.rev;
         Ok((link, rev))
     }
 
@@ -142,7 +141,8 @@ impl Service {
 
     pub(super) async fn list_share_links(&self, request: pb::ListLinksRequest) -> Result<pb::ListLinksReply> {
         let (below, after) = (parse_path(&request.path)?, Fingerprint::from_slice(&request.after));
-        let (mut links, _) = self.read_state(None, |view| share_links::page(view, after, PAGE_ROWS)).await?;
+        let (mut links, _) =
+            self.context.read_state(None, |view| share_links::page(view, after, PAGE_ROWS)).await?;
         let next = links.last().filter(|_| links.len() == PAGE_ROWS).map(|last| last.secret.to_bytes());
         links.retain(|link| link.path.is_within(&below));
         let links = self.callers_links(links).await.into_iter().map(|(link, paused)| to_wire(&link, paused));
@@ -151,18 +151,23 @@ impl Service {
 
     pub(super) async fn revoke_share_link(&self, id: &str) -> Result<u64> {
         let id = LinkId::parse(id)?;
-        self.leader.require_leadership()?;
-        let (links, _) = self.read_state(None, |view| share_links::with_id(view, id, PAGE_ROWS)).await?;
+        self.context.require_leadership()?;
+        let (links, _) =
+            self.context.read_state(None, |view| share_links::with_id(view, id, PAGE_ROWS)).await?;
         let mut rev = None;
         for (link, _) in self.callers_links(links).await {
             note_link("revoke", &link, true);
-            rev = Some(self.propose(None, 0, Command::EndShareLink { secret: link.secret }).await?.rev);
+            rev = Some(self.context.commit(Command::EndShareLink { secret: link.secret }).await?.rev);
         }
         rev.ok_or_else(|| Error::NotFound { what: format!("share link {id}") })
     }
 
     async fn find_callers_link(&self, secret: Fingerprint) -> Result<ShareLink> {
-        self.read_state(None, |view| share_links::find(view, secret)).await?.0.ok_or_else(link_is_gone)
+        self.context
+            .read_state(None, |view| share_links::find(view, secret))
+            .await?
+            .0
+            .ok_or_else(link_is_gone)
     }
 
     async fn check_link_works(
@@ -185,7 +190,7 @@ impl Service {
     }
 
     /// Locates the chunks of the link's file, whichever file the request names.
-    pub(in crate::service) async fn locate_shared_file(
+    pub(crate) async fn locate_shared_file(
         &self,
         secret: Fingerprint,
         request: pb::LocateRequest,

@@ -1,10 +1,12 @@
 //! The service `Sharing`: share links (decision 0108), private directories, and what each user may read.
 //!
-//! May use: `admin`, `audit`, `clients`, `messages`.
+//! May use: `admin`, `audit`, `chunk_tokens`, `context`, `messages`, `volumes`.
 
 mod bucket_rules;
 mod examine;
 mod links;
+
+use std::sync::Arc;
 
 use gfs_proto::access::{PRIVATE_ATTRIBUTE, PRIVATE_ON};
 use gfs_proto::{Error, pb};
@@ -16,14 +18,31 @@ use gfs_state::schema::codec::encode;
 use gfs_state::schema::command::SHARING_LEVEL;
 use tonic::{Request, Response};
 
+use crate::service::Answer;
+use crate::service::audit::note_lookup;
+use crate::service::chunk_tokens::ChunkAccess;
+use crate::service::context::Context;
 use crate::service::messages::attributes::parse_address;
-use crate::service::{Answer, Service};
+use crate::service::volumes::updates::VolumeUpdater;
 
 /// Users or links that one call examines. Each takes a walk to the root.
 const PAGE_ROWS: usize = 500;
 
+/// The service `Sharing`.
+pub(crate) struct SharingService {
+    context: Arc<Context>,
+    chunks: Arc<ChunkAccess>,
+    volumes: Arc<VolumeUpdater>,
+}
+
+impl SharingService {
+    pub(super) fn new(context: Arc<Context>, chunks: Arc<ChunkAccess>, volumes: Arc<VolumeUpdater>) -> Self {
+        Self { context, chunks, volumes }
+    }
+}
+
 #[gfs_proto::boxed]
-impl pb::sharing_server::Sharing for Service {
+impl pb::sharing_server::Sharing for SharingService {
     async fn add_link(&self, request: Request<pb::AddLinkRequest>) -> Answer<pb::AddLinkReply> {
         Ok(Response::new(self.add_share_link(request.into_inner()).await?))
     }
@@ -54,15 +73,15 @@ impl pb::sharing_server::Sharing for Service {
 
     async fn set_private(&self, request: Request<pb::SetPrivateRequest>) -> Answer<pb::RevReply> {
         let pb::SetPrivateRequest { request, at, is_private } = request.into_inner();
-        self.require_leader_at_version(SHARING_LEVEL).await?;
+        self.context.require_leader_at_version(SHARING_LEVEL).await?;
         let at = parse_address(at.as_ref())?;
-        if !self.read_state(None, |view| path_walk::look_up(view, &at)).await?.0.is_directory() {
+        if !self.context.read_state(None, |view| path_walk::look_up(view, &at)).await?.0.is_directory() {
             return Err(Error::NotADirectory { path: at.to_string() }.into());
         }
         let (name, value) =
             (PRIVATE_ATTRIBUTE.to_owned(), Some(if is_private { PRIVATE_ON } else { b"off" }.to_vec()));
         let command = Command::SetExtended { at, name, value, must_be_new: false, must_exist: false };
-        Ok(Response::new(pb::RevReply { rev: self.propose_mutation(request, command).await?.rev }))
+        Ok(Response::new(pb::RevReply { rev: self.context.propose_mutation(request, command).await?.rev }))
     }
 
     async fn list_user_access(
@@ -71,7 +90,7 @@ impl pb::sharing_server::Sharing for Service {
     ) -> Answer<pb::ListUserAccessReply> {
         let pb::ListUserAccessRequest { at, after, only } = request.into_inner();
         let at = parse_address(at.as_ref())?;
-        self.note_lookup("list the readers of", || at.clone());
+        note_lookup("list the readers of", || at.clone());
         let page = |view: &ReadView| {
             let entry = path_walk::look_up(view, &at)?;
             let users = match only.as_str() {
@@ -85,7 +104,7 @@ impl pb::sharing_server::Sharing for Service {
             });
             answers.collect::<Result<Vec<_>, _>>()
         };
-        let (users, _) = self.read_state(None, page).await?;
+        let (users, _) = self.context.read_state(None, page).await?;
         Ok(Response::new(pb::ListUserAccessReply { more: users.len() == PAGE_ROWS, users }))
     }
 }

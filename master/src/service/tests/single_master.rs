@@ -50,7 +50,10 @@ impl Alone {
         let environment = Environment::real();
         let node = Node::start(config, &StartMode::Bootstrap(bootstrap), &environment).await.unwrap();
         let leader = Leader::new(node.clone(), &environment);
-        let service = Service::new(node.clone(), leader.clone(), environment);
+        let (net, gate) = (environment.net.clone(), gfs_proto::access::Gate::in_memory(&environment));
+        let access =
+            crate::access::Access::new(node.clone(), environment.clone(), net, gate, Default::default());
+        let service = Service::new(node.clone(), leader.clone(), access, environment);
         Self { node, leader, service, dir }
     }
 
@@ -96,7 +99,7 @@ impl Alone {
         let address = format!("127.0.0.1:{number}");
         let uuid = vec![number; 16].into();
         let register = pb::RegisterRequest { uuid, address, epoch: 1, ..Default::default() };
-        let registered = self.service.register(Request::new(register)).await.unwrap();
+        let registered = self.service.registry.register(Request::new(register)).await.unwrap();
         let server = registered.into_inner().server;
         if let Some(holds) = holds {
             self.report(server, holds).await;
@@ -120,13 +123,13 @@ impl Alone {
             replicas: holds.iter().map(replica).collect(),
             ..Default::default()
         };
-        let reply = self.service.report(Request::new(report)).await.unwrap().into_inner();
+        let reply = self.service.registry.report(Request::new(report)).await.unwrap().into_inner();
         assert!(!reply.full_report_wanted);
     }
 
     async fn heartbeat(&self, server: u64) -> pb::HeartbeatReply {
         let request = pb::HeartbeatRequest { server, epoch: 1, reported: 1, ..Default::default() };
-        self.service.heartbeat(Request::new(request)).await.unwrap().into_inner()
+        self.service.registry.heartbeat(Request::new(request)).await.unwrap().into_inner()
     }
 
     /// Restarts the master on the same directory, and waits until it leads.
@@ -176,7 +179,7 @@ async fn new_leader_does_not_deny_an_existing_file() {
     let ask = async || {
         let add =
             pb::AddChunkRequest { request: id(1, 1), file: file.raw(), expected_count: 0, last_index: 0 };
-        alone.service.add_chunk(Request::new(add)).await.map(drop).map_err(Error::from)
+        alone.service.master.add_chunk(Request::new(add)).await.map(drop).map_err(Error::from)
     };
     if let Ok(answer) = tokio::time::timeout(GLANCE, ask()).await {
         panic!("the state is not applied yet, but the answer is {answer:?}");
@@ -260,7 +263,13 @@ async fn status_is_marked_incomplete_after_a_restart() {
 
     let alone = alone.restart().await;
     let status = async || {
-        alone.service.cluster_status(Request::new(pb::ClusterStatusRequest {})).await.unwrap().into_inner()
+        alone
+            .service
+            .master
+            .cluster_status(Request::new(pb::ClusterStatusRequest {}))
+            .await
+            .unwrap()
+            .into_inner()
     };
     assert!(!status().await.counted, "no server has registered");
     alone.register(1, Some(&[kept, first, second])).await;
@@ -285,13 +294,14 @@ async fn rename_is_one_log_entry() {
     let file = alone.create("/f").await;
     let nonce = vec![7; 16].into();
     let open = pb::OpenSessionRequest { nonce };
-    let client = alone.service.open_session(Request::new(open)).await.unwrap().into_inner().client;
+    let client = alone.service.master.open_session(Request::new(open)).await.unwrap().into_inner().client;
     let rename = async |sequence, target: &str| {
         let request = id(client, sequence);
         let (source, target) = ("/f".into(), target.into());
         let rename = pb::RenameRequest { request, source, target, replace: false };
         let before = alone.node.watch_applied_index().borrow().raw();
-        let renamed = alone.service.rename(Request::new(rename)).await.map(|reply| reply.into_inner().rev);
+        let renamed =
+            alone.service.master.rename(Request::new(rename)).await.map(|reply| reply.into_inner().rev);
         (renamed.map_err(Error::from), alone.node.watch_applied_index().borrow().raw() - before)
     };
     let place = || read::path_of(&alone.node.view(), file).unwrap().map(|path| path.to_string());
@@ -309,7 +319,7 @@ async fn repeated_change_succeeds_after_its_file_is_gone() {
     alone.propose(Command::RaiseLevel { level: gfs_state::schema::command::LEVEL }).await;
     let server = alone.register(1, None).await;
     let open = pb::OpenSessionRequest { nonce: vec![7; 16].into() };
-    let client = alone.service.open_session(Request::new(open)).await.unwrap().into_inner().client;
+    let client = alone.service.master.open_session(Request::new(open)).await.unwrap().into_inner().client;
     let opened = alone.propose(Command::OpenDrafts { count: 3, given_up: Vec::new() }).await;
     let Applied::Reserved { handle } = opened else { panic!("{opened}") };
     let at = |path: &str| Some(pb::Address { base: 0, path: path.into(), follow: false });
@@ -329,19 +339,19 @@ async fn repeated_change_succeeds_after_its_file_is_gone() {
             files: vec![small("/a", 0), small("/kept", 1)],
             trails: Vec::new(),
         };
-        let mut replies = service.publish_all(Request::new(group)).await.unwrap().into_inner().files;
+        let mut replies = service.files.publish_all(Request::new(group)).await.unwrap().into_inner().files;
         let single = pb::PublishRequest { request: id(client, 2), ..small("/b", 2) };
-        replies.push(service.publish(Request::new(single)).await.unwrap().into_inner());
+        replies.push(service.files.publish(Request::new(single)).await.unwrap().into_inner());
         let rename = pb::MoveRequest {
             request: id(client, 3),
             source: at("/b"),
             target: at("/c"),
             ..Default::default()
         };
-        replies.push(service.r#move(Request::new(rename)).await.unwrap().into_inner());
+        replies.push(service.files.r#move(Request::new(rename)).await.unwrap().into_inner());
         let changes = Some(pb::Changes { mode: Some(0o600), ..Default::default() });
         let change = pb::ChangeRequest { request: id(client, 4), at: at("/c"), changes, condition: None };
-        replies.push(service.change(Request::new(change)).await.unwrap().into_inner());
+        replies.push(service.files.change(Request::new(change)).await.unwrap().into_inner());
         replies.into_iter().map(|reply| reply.file.unwrap()).collect::<Vec<_>>()
     };
     let first = change_all().await;
@@ -349,7 +359,7 @@ async fn repeated_change_succeeds_after_its_file_is_gone() {
     alone.propose(Command::Truncate { file: EntryId::from_raw(first[0].id), length: 0, cut: None }).await;
     let remove =
         pb::RemoveRequest { request: id(client, 5), at: at("/c"), forever: true, ..Default::default() };
-    alone.service.remove(Request::new(remove)).await.unwrap();
+    alone.service.files.remove(Request::new(remove)).await.unwrap();
     alone.propose(Command::CollectTrash { limit: 100 }).await;
     assert!(read::entry(&alone.node.view(), EntryId::from_raw(first[2].id)).is_err());
     let expected = first.into_iter().map(|file| pb::Attributes { settled: file.name == "kept", ..file });
@@ -372,7 +382,8 @@ async fn length_is_inexact_while_a_chunk_before_empty_ones_is_written() {
         let writes = vec![WriteReport { handle, point, length: 0 }];
         alone.propose(Command::NoteWrites { writes, is_final: true }).await;
         let at = Some(pb::Address { base: 0, path: "/f".into(), follow: false });
-        let looked = alone.service.look(Request::new(pb::LookRequest { at, ..Default::default() })).await;
+        let looked =
+            alone.service.files.look(Request::new(pb::LookRequest { at, ..Default::default() })).await;
         looked.unwrap().into_inner().file.unwrap().settled
     };
     assert!(!is_settled_after_lease_of(last).await, "a writer can still make the file longer");
@@ -382,7 +393,8 @@ async fn length_is_inexact_while_a_chunk_before_empty_ones_is_written() {
     alone.add_chunk(alone.create("/written").await, 0).await;
     is_settled_after_lease_of(done).await;
     let at = Some(pb::Address { base: 0, path: "/".into(), follow: false });
-    let listed = alone.service.browse(Request::new(pb::BrowseRequest { at, ..Default::default() })).await;
+    let listed =
+        alone.service.files.browse(Request::new(pb::BrowseRequest { at, ..Default::default() })).await;
     let files = listed.unwrap().into_inner().files;
     let settled: Vec<_> = files.iter().map(|file| (file.name.as_str(), file.settled)).collect();
     assert_eq!(settled, [("done", true), ("f", true), ("written", false)]);
@@ -394,11 +406,11 @@ async fn delegation_that_has_ended_before_the_answer_is_not_granted() {
     alone.lead().await;
     alone.propose(Command::RaiseLevel { level: gfs_state::schema::command::LEVEL }).await;
     let open = pb::OpenSessionRequest { nonce: vec![7; 16].into() };
-    let client = alone.service.open_session(Request::new(open)).await.unwrap().into_inner().client;
+    let client = alone.service.master.open_session(Request::new(open)).await.unwrap().into_inner().client;
     let is_granted = async |sequence| {
         let claim =
             pb::ClaimRequest { request: id(client, sequence), directory: EntryId::ROOT.raw(), ids: 1 };
-        alone.service.claim(Request::new(claim)).await.unwrap().into_inner().granted
+        alone.service.delegations.claim(Request::new(claim)).await.unwrap().into_inner().granted
     };
     assert!(is_granted(1).await);
     alone

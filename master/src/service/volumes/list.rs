@@ -16,10 +16,11 @@ use gfs_state::schema::codec::encode;
 use gfs_state::schema::command::VOLUMES_LEVEL;
 use gfs_state::schema::volumes::{VolumeList, VolumeRefusal, VolumeRow};
 
+use super::VolumeService;
 use super::updates::unavailable_error;
 use crate::leader::busy_error;
-use crate::service::Service;
 use crate::service::audit::note_change;
+use crate::service::context::Context;
 use crate::service::messages::convert;
 
 /// How long a volume's masters may take to answer: well below the time that a caller waits for the leader.
@@ -32,12 +33,12 @@ const ADDRESSES_MAX: usize = 64;
 /// The first release whose chunkservers serve volumes.
 const FIRST_RELEASE: [u32; 2] = [0, 6];
 
-impl Service {
+impl VolumeService {
     pub(super) async fn list_volumes(&self) -> Result<pb::ListVolumesReply> {
         // Without a leader, clients must still find the volumes.
-        drop(tokio::time::timeout(CATCH_UP_TIMEOUT, self.catch_up_with_leader()).await);
-        let list = volume_list(&self.node.view())?;
-        let unlisted = self.unlisted_volumes()?.iter().map(pb::Volume::from).collect();
+        drop(tokio::time::timeout(CATCH_UP_TIMEOUT, self.context.catch_up_with_leader()).await);
+        let list = volume_list(&self.context.view())?;
+        let unlisted = self.volumes.unlisted_volumes()?.iter().map(pb::Volume::from).collect();
         let mut reply = pb::ListVolumesReply { serial: list.serial, volumes: to_messages(&list), unlisted };
         if let Caller::User(user) = current_call().caller
             && let Some(to) = &user.confinement
@@ -48,23 +49,19 @@ impl Service {
         Ok(reply)
     }
 
-    /// The list for chunkservers.
-    pub(in crate::service) fn volume_messages(&self) -> Result<Vec<pb::Volume>> {
-        Ok(to_messages(&volume_list(&self.node.view())?))
-    }
-
     async fn newest_list(&self) -> Result<VolumeList> {
-        self.require_leader_at_version(VOLUMES_LEVEL).await?;
-        self.catch_up_with_leader().await?;
-        Ok(volume_list(&self.node.view())?)
+        self.context.require_leader_at_version(VOLUMES_LEVEL).await?;
+        self.context.catch_up_with_leader().await?;
+        Ok(volume_list(&self.context.view())?)
     }
 
     pub(super) async fn add_volume(&self, request: pb::AddVolumeRequest) -> Result<pb::AddVolumeReply> {
         let path = convert::parse_path(&request.path)?;
-        let cluster = ClusterId::from_hex(&request.cluster).filter(|cluster| *cluster != self.node.cluster());
+        let cluster =
+            ClusterId::from_hex(&request.cluster).filter(|cluster| *cluster != self.context.node.cluster());
         let cluster = cluster.ok_or_else(|| Error::bad_argument("the volume has no valid cluster id"))?;
         convert::check_address(&request.address)?;
-        self.check_cluster(&request.root_cluster)?;
+        self.context.check_cluster(&request.root_cluster)?;
         let list = self.newest_list().await?;
         let known = list.volumes.iter().find(|row| row.cluster == cluster);
         let (group, state) = match (request.number, known) {
@@ -82,17 +79,17 @@ impl Service {
         }
         let masters = vec![(MasterId::from_raw(group.top_directory().raw()), request.address)];
         self.commit_volume(VolumeRow { group, path, cluster, state, masters, serial: 0 }).await?;
-        let new = describe_new_volume(&self.node.view(), cluster, self.master_addresses())?;
+        let new = describe_new_volume(&self.context.view(), cluster, self.context.master_addresses())?;
         let new = new.ok_or_else(|| Error::from(&VolumeRefusal::Changed {}))?;
         Ok(pb::AddVolumeReply { beginning: encode(&new).into() })
     }
 
     /// The number for a new volume at `path`.
     fn choose_group(&self, list: &VolumeList, path: &FilePath) -> Result<Group> {
-        if !self.soft.has_all_reports()? {
+        if !self.context.soft.has_all_reports()? {
             return Err(busy_error("the leader", "chunkservers are still reporting"));
         }
-        if self.unlisted_volumes()?.iter().any(|volume| volume.path == *path) {
+        if self.volumes.unlisted_volumes()?.iter().any(|volume| volume.path == *path) {
             return Err(Error::bad_argument(format!(
                 "the chunkservers have a volume {path} already: `gfs volume attach {}` lists it again",
                 shell_quote(path.as_str())
@@ -101,14 +98,14 @@ impl Service {
         self.check_chunkservers_know_volumes()?;
         // Guard number_given_twice: after a restore from a backup, only the chunkservers know the later volumes.
         let listed = list.volumes.last().map_or(Group::ROOT, |row| row.group);
-        Group::from_number(listed.max(self.highest_reported_group()).number() + 1).ok_or_else(|| {
+        Group::from_number(listed.max(self.volumes.highest_reported_group()).number() + 1).ok_or_else(|| {
             let what = "the number of volumes that this cluster has ever had".to_owned();
             Error::TooLarge { what, size: u64::from(VOLUMES_MAX) + 1, limit: VOLUMES_MAX.into() }
         })
     }
 
     fn check_chunkservers_know_volumes(&self) -> Result<()> {
-        let older = self.soft.with(|cluster, _, now| {
+        let older = self.context.soft.with(|cluster, _, now| {
             let mut servers = cluster.servers().iter();
             servers.find(|(_, server)| server.is_alive(now) && is_older(&server.release)).map(|(id, _)| *id)
         });
@@ -122,7 +119,7 @@ impl Service {
 
     async fn commit_volume(&self, volume: VolumeRow) -> Result<u64> {
         let (path, state) = (volume.path.clone(), volume.state.name());
-        let rev = self.propose(None, 0, Command::AddVolume { volume }).await?.rev;
+        let rev = self.context.commit(Command::AddVolume { volume }).await?.rev;
         tracing::info!(volume = %path, state, "listed a volume");
         Ok(rev)
     }
@@ -140,7 +137,7 @@ impl Service {
 
     /// Asks these masters, and the leader that they name, for their volume and its root group's cluster id.
     async fn describe_volume_at(&self, masters: &[String]) -> Result<(Volume, String)> {
-        let net = self.access.environment_for_keys().net;
+        let net = self.context.access.environment_for_keys().net;
         let ask = async |address: &str| {
             let mut volumes = Master::new(net::channel(net.clone(), address, ASK_TIMEOUT)?).volumes();
             Ok::<_, Error>(volumes.describe(pb::DescribeVolumeRequest {}).await?.into_inner())
@@ -170,9 +167,12 @@ impl Service {
         note_change(format_args!("attach the volume {path}"));
         let mut masters = request.masters;
         if masters.is_empty() {
-            let listed =
-                list.volumes.iter().rev().map(|row| self.successor_of(row).unwrap_or_else(|| row.into()));
-            let known = self.unlisted_volumes()?.into_iter().chain(listed);
+            let listed = list
+                .volumes
+                .iter()
+                .rev()
+                .map(|row| self.volumes.successor_of(row).unwrap_or_else(|| row.into()));
+            let known = self.volumes.unlisted_volumes()?.into_iter().chain(listed);
             masters = known
                 .into_iter()
                 .find(|volume| volume.path == path)
@@ -188,7 +188,7 @@ impl Service {
         })?;
         let refuse =
             |why: String| Err(Error::bad_argument(format!("the masters {} {why}", masters.join(","))));
-        if root != self.node.cluster().to_string() {
+        if root != self.context.node.cluster().to_string() {
             return refuse("belong to another cluster".to_owned());
         }
         if found.path != path {
@@ -199,8 +199,9 @@ impl Service {
                 "have removed the volume {path}: make a new one with `gfs master create`"
             ));
         }
-        let listed =
-            list.in_tree().find(|row| row.cluster == found.cluster && self.successor_of(row).is_none());
+        let listed = list
+            .in_tree()
+            .find(|row| row.cluster == found.cluster && self.volumes.successor_of(row).is_none());
         if let Some(row) = listed.filter(|row| row.masters.iter().all(|(_, at)| !found.masters.contains(at)))
         {
             self.check_is_silent(row, "stop them first, if the others are to replace them").await?;
@@ -231,7 +232,7 @@ impl Service {
         ));
         let state = match (row.state, request.lost) {
             (VolumeState::Removed | VolumeState::Lost, _) | (VolumeState::Leaving, true) => {
-                return Ok(self.node.applied_index().raw());
+                return Ok(self.context.node.applied_index().raw());
             }
             (VolumeState::New | VolumeState::Serving | VolumeState::Leaving, false) => {
                 self.retire_volume(row).await?;
@@ -245,13 +246,16 @@ impl Service {
                 VolumeState::Leaving
             }
         };
-        self.commit_state(row, state).await
+        self.volumes.commit_state(row, state).await
     }
 
     /// Such a volume has no stub, and gets no updates. So nothing has to wait.
     async fn give_up_unlisted_volume(&self, request: pb::RemoveVolumeRequest) -> Result<u64> {
-        let unlisted =
-            self.unlisted_volumes()?.into_iter().find(|volume| volume.group.number() == request.volume);
+        let unlisted = self
+            .volumes
+            .unlisted_volumes()?
+            .into_iter()
+            .find(|volume| volume.group.number() == request.volume);
         let volume = unlisted.filter(|_| request.lost);
         let Volume { group, path, cluster, masters, .. } =
             volume.ok_or_else(|| Error::NotFound { what: format!("volume {}", request.volume) })?;
@@ -270,17 +274,10 @@ impl Service {
                 answer => answer.map(|_| Ok(())),
             }
         };
-        self.channel_to(row)?.call(ASK_TIMEOUT, retire).await.map_err(|error| {
+        self.volumes.channel_to(row)?.call(ASK_TIMEOUT, retire).await.map_err(|error| {
             let is_silence = matches!(error, Error::DeadlineExceeded { .. });
             if is_silence { unavailable_error(&row.path, &error) } else { error }
         })?
-    }
-
-    pub(super) async fn commit_state(&self, row: &VolumeRow, state: VolumeState) -> Result<u64> {
-        let command = Command::ChangeVolume { before: row.clone(), state, masters: row.masters.clone() };
-        let rev = self.propose(None, 0, command).await?.rev;
-        tracing::info!(volume = %row.path, state = state.name(), "a volume has a new state");
-        Ok(rev)
     }
 }
 
@@ -292,6 +289,11 @@ fn to_messages(list: &VolumeList) -> Vec<pb::Volume> {
 fn is_older(release: &str) -> bool {
     let mut numbers = release.split(['.', ' ']).map(|number| number.parse().unwrap_or(0));
     [numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)] < FIRST_RELEASE
+}
+
+/// The list for chunkservers.
+pub(crate) fn volume_messages(context: &Context) -> Result<Vec<pb::Volume>> {
+    Ok(to_messages(&volume_list(&context.view())?))
 }
 
 #[cfg(test)]

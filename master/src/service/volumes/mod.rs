@@ -1,40 +1,55 @@
 //! The service `Volumes` (docs/develop/metadata-volumes.md). In the root group, `list` adds and removes volumes, and `updates` keeps
 //! them up to date. In a volume, `follow` takes these updates. In both, `admission` refuses calls for the other.
 //!
-//! May use: `audit`, `messages`.
+//! May use: `audit`, `context`, `messages`.
 
-mod admission;
+pub(super) mod admission;
 mod follow;
-mod list;
+pub(super) mod list;
 mod reported;
-mod updates;
+pub(super) mod updates;
 
-use std::sync::OnceLock;
+use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::volume::Group;
-use gfs_proto::{fault, pb};
-use parking_lot::Mutex;
+use gfs_proto::{Result, fault, pb};
 use tonic::{Request, Response};
 
-use crate::service::{Answer, Service};
+use crate::overview::Measured;
+use crate::service::Answer;
+use crate::service::context::Context;
+use futures::future::BoxFuture;
+use updates::VolumeUpdater;
 
 /// How long a volume serves clients without an update. That long, a removed user may still use a volume that is cut off.
 fn serving_time() -> Duration {
     Duration::from_secs(fault::tunable_value("volume_lease_s", 600))
 }
 
-/// What a master knows about volumes beside its replicated state.
-#[derive(Default)]
-pub(super) struct VolumeMemory {
-    /// This master's group, once its state shows it.
-    group: OnceLock<Group>,
-    updates: Mutex<updates::Updates>,
-    reported: Mutex<reported::ReportedVolumes>,
+/// The overview that a volume sends to its root group. This is a trait because the overview itself asks about volumes.
+pub(crate) trait OverviewSource: Send + Sync {
+    fn measured(&self) -> BoxFuture<'_, Result<Arc<Measured>>>;
+}
+
+/// The service `Volumes`.
+pub(crate) struct VolumeService {
+    context: Arc<Context>,
+    volumes: Arc<VolumeUpdater>,
+    overview: Arc<dyn OverviewSource>,
+}
+
+impl VolumeService {
+    pub(super) fn new(
+        context: Arc<Context>,
+        volumes: Arc<VolumeUpdater>,
+        overview: Arc<dyn OverviewSource>,
+    ) -> Self {
+        Self { context, volumes, overview }
+    }
 }
 
 #[gfs_proto::boxed]
-impl pb::volumes_server::Volumes for Service {
+impl pb::volumes_server::Volumes for VolumeService {
     async fn list(&self, _: Request<pb::ListVolumesRequest>) -> Answer<pb::ListVolumesReply> {
         Ok(Response::new(self.list_volumes().await?))
     }
@@ -52,9 +67,9 @@ impl pb::volumes_server::Volumes for Service {
     }
 
     async fn await_updates(&self, _: Request<pb::AwaitUpdatesRequest>) -> Answer<pb::RevReply> {
-        self.leader.require_leadership()?;
-        let rev = self.node.read_index().await?.raw();
-        self.update_all_volumes().await?;
+        self.context.require_leadership()?;
+        let rev = self.context.node.read_index().await?.raw();
+        self.volumes.update_all_volumes().await?;
         Ok(Response::new(pb::RevReply { rev }))
     }
 

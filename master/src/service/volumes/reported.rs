@@ -13,8 +13,8 @@ use gfs_state::lookup::read;
 use gfs_state::lookup::volumes::volume_list;
 use gfs_state::schema::volumes::VolumeRow;
 
+use super::updates::VolumeUpdater;
 use crate::leader::busy_error;
-use crate::service::Service;
 
 /// Maximum number of volumes that are remembered. Only after several restores can two have the same number.
 const REPORTED_MAX: usize = 4 * VOLUMES_MAX as usize;
@@ -27,13 +27,13 @@ const SHOWN_FOR: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(super) struct ReportedVolumes(BTreeMap<(Group, ClusterId), (Volume, Moment)>);
 
-impl Service {
-    pub(in crate::service) fn note_reported_volumes(&self, volumes: &[pb::Volume]) {
+impl VolumeUpdater {
+    pub(crate) fn note_reported_volumes(&self, volumes: &[pb::Volume]) {
         if volumes.is_empty() {
             return;
         }
-        let now = self.environment.clock.moment();
-        let reported = &mut self.volumes.reported.lock().0;
+        let now = self.context.moment();
+        let reported = &mut self.reported.lock().0;
         for mut volume in volumes.iter().filter_map(|volume| Volume::try_from(volume).ok()) {
             volume.masters.truncate(MASTERS_MAX);
             let key = (volume.group, volume.cluster);
@@ -46,15 +46,15 @@ impl Service {
     }
 
     pub(super) fn highest_reported_group(&self) -> Group {
-        self.volumes.reported.lock().0.keys().next_back().map_or(Group::ROOT, |(group, _)| *group)
+        self.reported.lock().0.keys().next_back().map_or(Group::ROOT, |(group, _)| *group)
     }
 
     /// What the chunkservers know in place of this row, if its masters were replaced after the root group's backup.
     pub(super) fn successor_of(&self, row: &VolumeRow) -> Option<Volume> {
         // A row that has changed since the restore is the operator's choice.
         let is_from_backup =
-            read::first_id_after_skip(&self.node.view()).is_ok_and(|first| row.serial < first);
-        let reported = self.volumes.reported.lock();
+            read::first_id_after_skip(&self.context.view()).is_ok_and(|first| row.serial < first);
+        let reported = self.reported.lock();
         let (later, _) = reported.0.get(&(row.group, row.cluster))?;
         (is_from_backup && Volume::from(row).is_replaced_by(later)).then(|| later.clone())
     }
@@ -68,8 +68,8 @@ impl Service {
                 shell_quote(row.path.as_str())
             )));
         }
-        let is_reported = self.volumes.reported.lock().0.contains_key(&(row.group, row.cluster));
-        if has_servers && !is_reported && !self.soft.servers_had_time_to_register() {
+        let is_reported = self.reported.lock().0.contains_key(&(row.group, row.cluster));
+        if has_servers && !is_reported && !self.context.soft.servers_had_time_to_register() {
             return Err(busy_error("the leader", "chunkservers are still reporting"));
         }
         Ok(())
@@ -77,21 +77,13 @@ impl Service {
 
     /// The volumes that chunkservers serve, and that the root group does not know.
     pub(crate) fn unlisted_volumes(&self) -> Result<Vec<Volume>> {
-        let list = volume_list(&self.node.view())?;
-        let now = self.environment.clock.moment();
+        let list = volume_list(&self.context.view())?;
+        let now = self.context.moment();
         let is_unlisted = |(volume, at): &&(Volume, Moment)| {
             volume.state.is_in_tree()
                 && now.since(*at) < SHOWN_FOR
                 && !list.volumes.iter().any(|row| row.cluster == volume.cluster)
         };
-        Ok(self
-            .volumes
-            .reported
-            .lock()
-            .0
-            .values()
-            .filter(is_unlisted)
-            .map(|(volume, _)| volume.clone())
-            .collect())
+        Ok(self.reported.lock().0.values().filter(is_unlisted).map(|(volume, _)| volume.clone()).collect())
     }
 }

@@ -23,10 +23,12 @@ use gfs_state::schema::access::AccessChange;
 use gfs_state::schema::codec::encode;
 use gfs_state::schema::volumes::{RootNews, RootPosition, SharedHashes, SharedSettings, VolumeRow};
 use gfs_state::{Command, Framed, Server};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use super::reported::ReportedVolumes;
 use super::serving_time;
-use crate::service::Service;
+use crate::service::context::Context;
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// How long one call of an update looks for the volume's leader. It is longer than the timeout of a request, so that a
@@ -41,7 +43,7 @@ const PAGE_ROWS: usize = 500;
 
 /// What this master has learnt as the leader in one term.
 #[derive(Default)]
-pub(super) struct Updates {
+struct Updates {
     term: Term,
     volumes: BTreeMap<Group, Contact>,
     /// The hash of the users, with the serial of the access settings at which it was computed.
@@ -87,7 +89,18 @@ fn reason_of(error: &Error) -> String {
     if let Error::DeadlineExceeded { last, .. } = error { last.clone() } else { error.to_string() }
 }
 
-impl Service {
+/// Keeps the volumes up to date, and remembers what they and the chunkservers have said.
+pub(crate) struct VolumeUpdater {
+    pub(super) context: Arc<Context>,
+    updates: Mutex<Updates>,
+    pub(super) reported: Mutex<ReportedVolumes>,
+}
+
+impl VolumeUpdater {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
+        Self { context, updates: Mutex::default(), reported: Mutex::default() }
+    }
+
     /// Updates the volumes while this master leads the root group, until `stop`. A silent volume delays no other.
     pub(crate) async fn keep_volumes_updated(&self, stop: CancellationToken) {
         let mut ticker = gfs_proto::task::Ticker::new(PERIOD);
@@ -111,12 +124,12 @@ impl Service {
     }
 
     fn volumes_as_leader(&self) -> Result<Vec<VolumeRow>> {
-        self.leader.require_leadership()?;
-        Ok(volume_list(&self.node.view())?.in_tree().cloned().collect())
+        self.context.require_leadership()?;
+        Ok(volume_list(&self.context.view())?.in_tree().cloned().collect())
     }
 
     /// Updates all volumes now. Fails with the name of one that has not committed the rows in time.
-    pub(in crate::service) async fn update_all_volumes(&self) -> Result<()> {
+    pub(crate) async fn update_all_volumes(&self) -> Result<()> {
         let rows = self.volumes_as_leader()?.into_iter().filter(|row| row.state == VolumeState::Serving);
         let updates = rows.map(|row| async move {
             let updated = tokio::time::timeout(WAIT_TIMEOUT, self.update_and_note(row.group)).await;
@@ -142,13 +155,13 @@ impl Service {
                 problem: contact.problem.clone(),
             })
         };
-        Ok(volume_list(&self.node.view())?.in_tree().map(answer).collect())
+        Ok(volume_list(&self.context.view())?.in_tree().map(answer).collect())
     }
 
     /// The masters and shadows of all volumes that get updates. They count like the root group's own when the cluster
     /// is secured, or its CA rotated.
-    pub(in crate::service) fn masters_of_volumes(&self) -> Result<Vec<Member>> {
-        let list = volume_list(&self.node.view())?;
+    pub(crate) fn masters_of_volumes(&self) -> Result<Vec<Member>> {
+        let list = volume_list(&self.context.view())?;
         let masters =
             list.in_tree().filter(|row| row.state != VolumeState::Leaving).flat_map(|row| &row.masters);
         Ok(masters
@@ -157,8 +170,8 @@ impl Service {
     }
 
     fn with_contact<T>(&self, group: Group, call: impl FnOnce(&mut Contact) -> T) -> T {
-        let term = self.node.leadership().borrow().term;
-        let mut updates = self.volumes.updates.lock();
+        let term = self.context.node.leadership().borrow().term;
+        let mut updates = self.updates.lock();
         if updates.term != term {
             *updates = Updates { term, ..Updates::default() };
         }
@@ -167,13 +180,13 @@ impl Service {
 
     /// The channel to a volume's leader. Updates carry the cluster's keys, so it needs TLS even if the cluster is not
     /// secured.
-    pub(in crate::service) fn channel_to(&self, row: &VolumeRow) -> Result<MasterChannel> {
+    pub(crate) fn channel_to(&self, row: &VolumeRow) -> Result<MasterChannel> {
         let masters = Volume::from(row).masters;
         self.with_contact(row.group, |contact| {
             if let Some((_, channel)) = contact.channel.as_ref().filter(|(known, _)| *known == masters) {
                 return Ok(channel.clone());
             }
-            let channel = MasterChannel::new(&self.access.environment_for_keys(), &masters)?;
+            let channel = MasterChannel::new(&self.context.access.environment_for_keys(), &masters)?;
             channel.bind_to_cluster(row.cluster)?;
             Ok(contact.channel.insert((masters, channel)).1.clone())
         })
@@ -193,7 +206,7 @@ impl Service {
         let rows = self.confirmed_shared_rows().await?;
         let list = volume_list(&rows.view)?;
         let Some(row) = list.in_tree().find(|row| row.group == group) else { return Ok(()) };
-        let now = self.environment.clock.moment();
+        let now = self.context.moment();
         let leaving_since = self.with_contact(group, |contact| {
             contact.leaving_since =
                 (row.state == VolumeState::Leaving).then(|| contact.leaving_since.unwrap_or(now));
@@ -229,7 +242,7 @@ impl Service {
             state: serving.state,
             masters: serving.masters.clone(),
         };
-        self.propose(None, 0, command).await?;
+        self.context.commit(command).await?;
         if row.state == VolumeState::New {
             tracing::info!(volume = %row.path, "a new volume serves");
             // Read the shared rows again: a user may have been removed meanwhile, and that does not wait for a new volume.
@@ -240,10 +253,10 @@ impl Service {
 
     /// Guard update_without_quorum: a deposed leader must not let a volume serve on with old users.
     async fn confirmed_shared_rows(&self) -> Result<SharedRows> {
-        self.leader.require_leadership()?;
-        let confirmed = self.node.leader_read_index().await?;
-        self.node.until_applied(confirmed.index).await?;
-        let view = self.node.view();
+        self.context.require_leadership()?;
+        let confirmed = self.context.node.leader_read_index().await?;
+        self.context.node.until_applied(confirmed.index).await?;
+        let view = self.context.view();
         let settings = shared_settings(&view)?;
         let servers: Vec<_> = read::servers(&view)?.into_iter().map(Framed).collect();
         let serial = settings.access.as_ref().map(|access| access.serial).unwrap_or_default();
@@ -258,8 +271,7 @@ impl Service {
 
     /// Each change of a user raises `serial`, so the users are read only then.
     fn hash_of_users(&self, view: &ReadView, serial: LogIndex) -> Result<Fingerprint> {
-        if let Some((_, hash)) = self.volumes.updates.lock().users_hash.filter(|(known, _)| *known == serial)
-        {
+        if let Some((_, hash)) = self.updates.lock().users_hash.filter(|(known, _)| *known == serial) {
             return Ok(hash);
         }
         let (mut hash, mut after) = (Fingerprint::of(&[]), String::new());
@@ -270,16 +282,19 @@ impl Service {
             hash = Fingerprint::of(&[&hash.0[..], &encode(&users)].concat());
         }
         view.check()?;
-        self.volumes.updates.lock().users_hash = Some((serial, hash));
+        self.updates.lock().users_hash = Some((serial, hash));
         Ok(hash)
     }
 
     async fn send_contact(&self, row: &VolumeRow, rows: &SharedRows) -> Result<pb::UpdateVolumeReply> {
         let may_serve = row.state == VolumeState::Serving;
-        let news =
-            RootNews::Contact { root_masters: self.master_addresses(), hashes: rows.hashes, may_serve };
+        let news = RootNews::Contact {
+            root_masters: self.context.master_addresses(),
+            hashes: rows.hashes,
+            may_serve,
+        };
         let mut reply = self.send_news(row, rows, &news).await?;
-        let now = self.environment.clock.moment();
+        let now = self.context.moment();
         if let Some(overview) = reply.overview.take() {
             self.with_contact(row.group, |contact| {
                 (contact.answered_at, contact.overview) = (Some(now), Some(Arc::new(overview)));
@@ -311,7 +326,7 @@ impl Service {
         news: &RootNews,
     ) -> Result<pb::UpdateVolumeReply> {
         let request = pb::UpdateVolumeRequest {
-            root_cluster: self.node.cluster().to_string(),
+            root_cluster: self.context.node.cluster().to_string(),
             term: rows.position.term,
             index: rows.position.index,
             news: encode(news).into(),
@@ -326,7 +341,7 @@ impl Service {
     /// A root group that was restored from a backup has an older access policy than its volumes, whose masters never go back
     /// to a lower serial. A change that changes nothing gives the policy a higher one.
     async fn raise_serial_above(&self, serial: u64, rows: &SharedRows) -> Result<()> {
-        let Some(settings) = self.access.settings()? else { return Ok(()) };
+        let Some(settings) = self.context.access.settings()? else { return Ok(()) };
         if settings.serial.raw() < serial && serial < rows.position.index {
             let change = AccessChange::Prepare {
                 authority: settings
@@ -338,8 +353,15 @@ impl Service {
                 is_closed: settings.is_closed,
                 servers: Vec::new(),
             };
-            self.propose(None, 0, Command::ChangeAccess { change }).await?;
+            self.context.commit(Command::ChangeAccess { change }).await?;
         }
         Ok(())
+    }
+
+    pub(super) async fn commit_state(&self, row: &VolumeRow, state: VolumeState) -> Result<u64> {
+        let command = Command::ChangeVolume { before: row.clone(), state, masters: row.masters.clone() };
+        let rev = self.context.commit(command).await?.rev;
+        tracing::info!(volume = %row.path, state = state.name(), "a volume has a new state");
+        Ok(rev)
     }
 }

@@ -17,6 +17,7 @@ use gfs_state::{Address, Changes, CodedForm, Condition, EntryKind, Form};
 
 use super::*;
 use crate::leader::{ClientRequest, Truncation};
+use crate::service::chunk_tokens::ChunkAccess;
 
 const ALICE: u32 = 2001;
 const BOB: u32 = 2002;
@@ -60,6 +61,10 @@ fn application(uuid: Uuid) -> (pb::CertifyRequest, Fingerprint) {
 }
 
 impl Alone {
+    fn chunk_access(&self) -> ChunkAccess {
+        ChunkAccess::new(self.service.context.clone())
+    }
+
     async fn with_keys(is_closed: bool) -> Self {
         let alone = Self::start(tempfile::tempdir().unwrap()).await;
         alone.lead().await;
@@ -68,7 +73,7 @@ impl Alone {
         alone
     }
     async fn change(&self, change: AccessChange) {
-        self.service.change_access(change).await.unwrap();
+        self.service.access.change_access(change).await.unwrap();
     }
     async fn make(&self, path: &str, kind: EntryKind, owner: u32, mode: u32) -> EntryId {
         let changes = Changes { owner: Some(owner), mode: Some(mode), ..Changes::default() };
@@ -81,16 +86,16 @@ impl Alone {
     }
     async fn session_of(&self, uid: u32) -> u64 {
         let open = pb::OpenSessionRequest { nonce: u128::from(uid).to_be_bytes().to_vec().into() };
-        by(user(uid), self.service.open_session(Request::new(open))).await.unwrap().into_inner().client
+        by(user(uid), self.service.master.open_session(Request::new(open))).await.unwrap().into_inner().client
     }
     async fn may_read(&self, caller: Caller, file: EntryId) -> bool {
         by(caller, async {
-            permissions::check_file(&self.service.caller_view(), file, DataUse::Read).is_ok()
+            permissions::check_file(&self.service.context.caller_view(), file, DataUse::Read).is_ok()
         })
         .await
     }
     async fn enroll(&self, caller: Caller, request: &pb::CertifyRequest) -> Result<()> {
-        Ok(by(caller, self.service.enroll(Request::new(request.clone()))).await.map(drop)?)
+        Ok(by(caller, self.service.access.enroll(Request::new(request.clone()))).await.map(drop)?)
     }
 }
 
@@ -122,7 +127,7 @@ async fn session_serves_only_the_token_that_opened_it() {
     let client = alone.session_of(ALICE).await;
     let create = async |uid| {
         let create = pb::CreateRequest { request: id(client, 1), path: "/d/f".into(), replication: 0 };
-        by(user(uid), alone.service.create(Request::new(create))).await.map(drop).map_err(Error::from)
+        by(user(uid), alone.service.master.create(Request::new(create))).await.map(drop).map_err(Error::from)
     };
     assert_eq!(create(BOB).await, Err(Error::SessionExpired { client: ClientId::from_raw(client) }));
     assert_eq!(create(ALICE).await, Ok(()));
@@ -136,14 +141,14 @@ async fn leases_end_only_for_commands_that_will_succeed() {
     let (alices, bobs) = (alone.session_of(ALICE).await, alone.session_of(BOB).await);
     let delete = Command::Delete { path: FilePath::parse("/d/f").unwrap(), recursive: false };
     let to_end = async |caller, client| {
-        by(caller, alone.service.file_if_command_is_allowed(file, id(client, 1), &delete)).await
+        by(caller, alone.service.files.file_if_command_is_allowed(file, id(client, 1), &delete)).await
     };
     assert_eq!(to_end(admin(), bobs).await, Ok(file));
     assert_eq!(to_end(user(ALICE), alices).await, Ok(file));
     assert_eq!(to_end(user(BOB), bobs).await, Ok(None));
     assert!(matches!(to_end(user(BOB), alices).await, Err(Error::SessionExpired { .. })));
     let request = pb::DeleteRequest { request: id(alices, 1), path: "/d/f".into(), recursive: false };
-    by(user(ALICE), alone.service.delete(Request::new(request))).await.unwrap();
+    by(user(ALICE), alone.service.master.delete(Request::new(request))).await.unwrap();
     assert_eq!(to_end(user(ALICE), alices).await, Ok(None), "a repeat changes nothing");
 }
 
@@ -155,7 +160,7 @@ async fn truncation_begins_only_for_a_writer() {
     let refusal = async |uid, client| {
         let id = RequestId { client: ClientId::from_raw(client), sequence: 1 };
         let truncation = Truncation { request: ClientRequest { id, first_unacked: 0 }, file, length: 0 };
-        let checked = by(user(uid), alone.service.check_truncation(truncation)).await;
+        let checked = by(user(uid), alone.service.files.check_truncation(truncation)).await;
         checked.err().map(|refusal| refusal.error().clone())
     };
     assert_eq!(refusal(ALICE, alices).await, None);
@@ -169,8 +174,9 @@ async fn chunk_tokens_have_the_callers_right_and_the_newest_key() {
     let file = alone.make("/f", EntryKind::File {}, ALICE, 0o622).await;
     let replicas = vec![pb::Replica { server: 1, ..Default::default() }];
     let lease = pb::Lease { handle: 5, version: 1, replicas: replicas.clone(), ..Default::default() };
-    let given =
-        async |caller| by(caller, async { alone.service.with_write_chunk_tokens(lease.clone(), file) }).await;
+    let given = async |caller| {
+        by(caller, async { alone.chunk_access().with_write_chunk_tokens(lease.clone(), file) }).await
+    };
     let expected = |right| {
         let settings = access::settings(&alone.node.view()).unwrap().unwrap();
         let (handle, version) = (ChunkHandle::from_raw(5), ChunkVersion::from_raw(1));
@@ -218,7 +224,8 @@ async fn only_a_members_certificate_gets_tokens_for_shards() {
         let description_hash = description.to_message();
         let request =
             pb::LocateShardsRequest { server, handle: handle.raw(), description_hash, ..Default::default() };
-        let reply = by(caller, alone.service.locate_shards(Request::new(request))).await.ok()?.into_inner();
+        let reply =
+            by(caller, alone.service.registry.locate_shards(Request::new(request))).await.ok()?.into_inner();
         let tokens = reply.shards.into_iter().filter_map(|shard| shard.pass);
         Some(tokens.inspect(|token| assert_eq!(token.transport(), pb::Transport::Tls)).count())
     };
@@ -236,10 +243,13 @@ async fn receipt_is_good_only_for_the_user_who_got_it() {
     let alone = Alone::with_keys(true).await;
     let servers = vec![pb::Replica { server: 1, ..Default::default() }];
     let drafts = vec![pb::Draft { handle: 5, servers, ..Default::default() }];
-    let draft =
-        by(user(ALICE), async { alone.service.with_draft_chunk_tokens(drafts) }).await.unwrap().remove(0);
+    let draft = by(user(ALICE), async { alone.chunk_access().with_draft_chunk_tokens(drafts) })
+        .await
+        .unwrap()
+        .remove(0);
     for uid in [ALICE, BOB] {
-        let handle = by(user(uid), async { alone.service.verified_handle_or_dummy(5, &[1], &draft.receipt) });
+        let handle =
+            by(user(uid), async { alone.chunk_access().verified_handle_or_dummy(5, &[1], &draft.receipt) });
         assert_eq!(handle.await.unwrap().raw() == 5, uid == ALICE);
     }
 }
@@ -253,7 +263,7 @@ async fn uninvited_server_enrolls_only_as_a_listed_chunkserver() {
     assert_eq!(alone.enroll(Caller::Stranger, &as_master).await, not_invited);
     let refused = alone.enroll(Caller::Invited(Role::Chunkserver), &as_master).await;
     assert!(matches!(refused, Err(Error::NotLoggedIn { .. })), "{refused:?}");
-    let in_clear = alone.service.enroll(Request::new(listed.clone())).await;
+    let in_clear = alone.service.access.enroll(Request::new(listed.clone())).await;
     assert_eq!(in_clear.map(drop).map_err(Error::from), not_invited);
     assert_eq!(alone.enroll(Caller::Stranger, &application(Uuid::from_bytes([2; 16])).0).await, not_invited);
     assert_eq!(alone.enroll(Caller::Stranger, &listed).await, Ok(()));
@@ -272,7 +282,9 @@ async fn certificate_is_renewed_only_for_its_own_unrevoked_key() {
     let ((request, key), (other, _)) = (application(LISTED), application(LISTED));
     alone.enroll(Caller::Invited(Role::Chunkserver), &request).await.unwrap();
     let renew = async |request: &pb::CertifyRequest| {
-        by(chunkserver_with(LISTED, key), alone.service.renew(Request::new(request.clone()))).await.is_ok()
+        by(chunkserver_with(LISTED, key), alone.service.access.renew(Request::new(request.clone())))
+            .await
+            .is_ok()
     };
     assert!(renew(&request).await && !renew(&other).await);
     let claiming = pb::CertifyRequest { present_key: other.public_key.clone(), ..other };
@@ -289,7 +301,8 @@ async fn certificate_is_renewed_only_for_its_own_unrevoked_key() {
 async fn chunkserver_gets_only_its_own_key_for_chunk_tokens() {
     let alone = Alone::with_keys(false).await;
     let server = ServerId::from_raw(alone.register(1, None).await);
-    let is_proved = async |caller| by(caller, async { alone.service.check_caller_is_server(server) }).await;
+    let is_proved =
+        async |caller| by(caller, async { alone.service.registry.check_caller_is_server(server) }).await;
     let with_uuid = |uuid| chunkserver_with(uuid, Fingerprint([0; 32]));
     assert_eq!(
         (is_proved(with_uuid(LISTED)).await, is_proved(Caller::Stranger).await),
@@ -298,7 +311,7 @@ async fn chunkserver_gets_only_its_own_key_for_chunk_tokens() {
     assert!(is_proved(with_uuid(Uuid::from_bytes([2; 16]))).await.is_err());
 
     let update = |report: &pb::AccessReport, has_certificate| {
-        alone.service.access_update(server, Some(report), has_certificate).unwrap().unwrap()
+        alone.service.registry.access_update(server, Some(report), has_certificate).unwrap().unwrap()
     };
     let first = update(&pb::AccessReport::default(), false);
     assert!(first.pass_key.is_empty());
@@ -318,7 +331,7 @@ async fn no_policy_or_certificate_is_sent_after_a_failed_read() {
     let server = ServerId::from_raw(alone.register(1, None).await);
     let (request, _) = application(LISTED);
     let enroll = async || alone.enroll(Caller::Invited(Role::Chunkserver), &request).await;
-    let update = || alone.service.access_update(server, Some(&pb::AccessReport::default()), true);
+    let update = || alone.service.registry.access_update(server, Some(&pb::AccessReport::default()), true);
     assert!(enroll().await.is_ok() && update().is_ok());
     alone.node.fail_a_read();
     assert!(update().is_err());
@@ -329,9 +342,9 @@ async fn no_policy_or_certificate_is_sent_after_a_failed_read() {
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_confirms_that_it_leads_before_it_signs() {
     let alone = Alone::with_keys(true).await;
-    *alone.service.fresh_at.lock() = None;
+    alone.service.context.forget_freshness();
     alone.enroll(Caller::Invited(Role::Chunkserver), &application(LISTED).0).await.unwrap();
-    assert!(alone.service.fresh_at.lock().is_some());
+    assert!(alone.service.context.fresh_at().is_some());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -341,12 +354,16 @@ async fn calls_that_were_admitted_before_the_keys_are_checked_again() {
     let user = Some(holder(UserKind::Admin, 1).into());
     let put = pb::PutUserRequest { user, token_hash: hash(), replace: true, ..Default::default() };
     let answers = [
-        service.put_user(Request::new(put)).await.err(),
-        service.remove_user(Request::new(pb::RemoveUserRequest { name: "u1".into() })).await.err(),
-        service.renew_user(Request::new(pb::RenewUserRequest::default())).await.err(),
-        service.list_users(Request::new(pb::ListUsersRequest::default())).await.err(),
-        service.invite(Request::new(pb::InviteRequest { master: true, secret_hash: hash() })).await.err(),
-        service.revoke(Request::new(pb::RevokeServerRequest { server: 1 })).await.err(),
+        service.access.put_user(Request::new(put)).await.err(),
+        service.access.remove_user(Request::new(pb::RemoveUserRequest { name: "u1".into() })).await.err(),
+        service.access.renew_user(Request::new(pb::RenewUserRequest::default())).await.err(),
+        service.access.list_users(Request::new(pb::ListUsersRequest::default())).await.err(),
+        service
+            .access
+            .invite(Request::new(pb::InviteRequest { master: true, secret_hash: hash() }))
+            .await
+            .err(),
+        service.access.revoke(Request::new(pb::RevokeServerRequest { server: 1 })).await.err(),
     ];
     for answer in answers.map(|answer| answer.map(Error::from)) {
         assert!(matches!(answer, Some(Error::NotLoggedIn { .. })), "{answer:?}");
@@ -358,12 +375,13 @@ async fn only_gateways_and_administrators_see_the_monitors() {
     let alone = Alone::with_keys(true).await;
     let monitor = holder(UserKind::Monitor, 3);
     alone.change(AccessChange::PutUser { user: monitor, token: Fingerprint([3; 32]), replace: false }).await;
-    let identify = async |caller| by(caller, alone.service.identify(Request::new(Default::default()))).await;
+    let identify =
+        async |caller| by(caller, alone.service.access.identify(Request::new(Default::default()))).await;
     for (caller, count) in [(admin(), 1), (user(BOB), 0)] {
         assert_eq!(identify(caller).await.unwrap().into_inner().monitors.len(), count);
     }
     let newer = pb::AccessPolicy { serial: u64::MAX, ..Default::default() };
-    alone.service.access.gate.set_policy(newer).await.unwrap();
+    alone.service.context.access.gate.set_policy(newer).await.unwrap();
     assert!(identify(user(BOB)).await.is_err(), "an outdated state may name an ended CA");
 }
 
@@ -371,7 +389,7 @@ async fn only_gateways_and_administrators_see_the_monitors() {
 async fn proof_of_access_to_the_directory_must_exist() {
     let alone = Alone::with_keys(false).await;
     let request = pb::PrepareAccessRequest { proof: vec![1; 32].into(), ..Default::default() };
-    assert!(!alone.service.find_proof(Request::new(request)).await.unwrap().into_inner().found);
+    assert!(!alone.service.access.find_proof(Request::new(request)).await.unwrap().into_inner().found);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -399,7 +417,7 @@ async fn only_the_date_of_the_presented_token_counts() {
     let is_accepted = async |number: u8, acting_for: Option<&str>| {
         let credential =
             Credential::Secret { hash: Fingerprint([number; 32]), acting_for: acting_for.map(Arc::from) };
-        alone.service.access.authenticate(&credential).await.is_ok()
+        alone.service.context.access.authenticate(&credential).await.is_ok()
     };
     assert!(is_accepted(1, None).await);
     renew("u1", 1).await;
@@ -412,7 +430,7 @@ async fn only_the_date_of_the_presented_token_counts() {
     assert!(!is_accepted(2, Some("u1")).await);
     for (ms, is_valid) in [(1, false), (u64::MAX, true)] {
         renew("u3", ms).await;
-        assert_eq!(alone.service.access.gate.is_monitor(Fingerprint([3; 32])), is_valid);
+        assert_eq!(alone.service.context.access.gate.is_monitor(Fingerprint([3; 32])), is_valid);
     }
 }
 
@@ -424,6 +442,6 @@ async fn older_program_cannot_replace_a_token_that_expires() {
     for knows_expiry in [false, true] {
         let (user, token_hash) = (Some(holder(UserKind::User, BOB).into()), vec![2; 32].into());
         let put = pb::PutUserRequest { user, token_hash, replace: true, knows_expiry, ..Default::default() };
-        assert_eq!(by(admin(), alone.service.put_user(Request::new(put))).await.is_ok(), knows_expiry);
+        assert_eq!(by(admin(), alone.service.access.put_user(Request::new(put))).await.is_ok(), knows_expiry);
     }
 }
