@@ -129,14 +129,7 @@ impl Context {
             let path = self.real_path(&address_of_name(&at));
             let condition = Condition::default();
             let alone = Command::Publish { at, replace: false, condition, length, handle, members, changes };
-            let subject = Subject { is_change: true, what: alone.to_string(), path, target: None };
-            let notes = CallNotes {
-                subject: subject.into(),
-                index: result.unwrap_or_default().into(),
-                trail,
-                ..CallNotes::default()
-            };
-            self.record_in_audit_log(&current_call(), Method::DraftsPublish, Some(&notes), result.err());
+            self.record_part(Method::DraftsPublish, &alone, path, trail, result);
         });
     }
 
@@ -151,15 +144,22 @@ impl Context {
             let AttributeChange { at, changes } = part.clone();
             let path = self.real_path(&at);
             let alone = Command::Change { at, condition: Condition::default(), changes };
-            let subject = Subject { is_change: true, what: alone.to_string(), path, target: None };
-            let notes = CallNotes {
-                subject: subject.into(),
-                index: result.unwrap_or_default().into(),
-                trail,
-                ..CallNotes::default()
-            };
-            self.record_in_audit_log(&current_call(), Method::FilesChange, Some(&notes), result.err());
+            self.record_part(Method::FilesChange, &alone, path, trail, result);
         });
+    }
+
+    fn record_part(
+        &self,
+        method: Method,
+        alone: &Command,
+        path: Option<String>,
+        trail: Option<TraceId>,
+        result: Result<u64, &Error>,
+    ) {
+        let subject = Subject { is_change: true, what: alone.to_string(), path, target: None }.into();
+        let notes =
+            CallNotes { subject, index: result.unwrap_or_default().into(), trail, ..CallNotes::default() };
+        self.record_in_audit_log(&current_call(), method, Some(&notes), result.err());
     }
 
     /// Notes a command that is about to be proposed. It counts as a change only on the leader: other masters just

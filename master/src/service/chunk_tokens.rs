@@ -175,10 +175,8 @@ impl ChunkAccess {
     ) -> Result<pb::LocateReply> {
         let chunks = chunks.iter().map(|(index, chunk)| self.locate_chunk(*index, chunk)).collect();
         let chunks = self.with_read_chunk_tokens(chunks)?;
-        let slow = self
-            .context
-            .soft
-            .with(|cluster, _, _| cluster.slow_or_draining_servers().map(ServerId::raw).collect());
+        let soft = &self.context.soft;
+        let slow = soft.with(|cluster, _, _| cluster.slow_or_draining_servers().map(ServerId::raw).collect());
         Ok(pb::LocateReply { chunks, chunk_count: *chunk_count, rev, slow })
     }
 
@@ -187,11 +185,8 @@ impl ChunkAccess {
         let salt = self.context.environment.random.bits64();
         let mut alive: Vec<(bool, u64, ServerId)> = self.context.soft.with(|cluster, _, now| {
             let alive = chunk.members.iter().copied().filter(|server| cluster.is_alive(*server, now));
-            alive
-                .map(|server| {
-                    (cluster.is_slow_or_draining(server), plan::tie_break_hash(salt, server.raw()), server)
-                })
-                .collect()
+            let hash = |server: ServerId| plan::tie_break_hash(salt, server.raw());
+            alive.map(|server| (cluster.is_slow_or_draining(server), hash(server), server)).collect()
         });
         // Slow and drained servers come last. Distances are not known, so readers are spread evenly over the
         // other servers.
@@ -232,8 +227,6 @@ pub(crate) fn read_chunk_page(
     first: ChunkIndex,
     count: usize,
 ) -> Result<(u32, Vec<(ChunkIndex, Chunk)>), Rejected> {
-    Ok((
-        permissions::file_for(view, file, DataUse::Read)?.chunk_count,
-        read::file_chunks(view, file, first, count)?,
-    ))
+    let chunk_count = permissions::file_for(view, file, DataUse::Read)?.chunk_count;
+    Ok((chunk_count, read::file_chunks(view, file, first, count)?))
 }

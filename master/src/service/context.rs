@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use gfs_proto::access::current_call;
-use gfs_proto::access::table::Method;
 use gfs_proto::id::{EntryId, LogIndex, MasterId, RequestId};
 use gfs_proto::leader::REQUEST_TIMEOUT;
+use gfs_proto::method::Method;
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::trace::Place;
 use gfs_proto::volume::Group;
@@ -25,10 +25,12 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::delegations::{DelegationHolders, recall_delegation};
 use super::messages::convert;
 use super::messages::refusal::Refusal;
-use super::{CommittedCommand, audit, parse_request_id, to_millis};
+use super::{CommittedCommand, audit, parse_request, to_millis};
 use crate::access::Access;
 use crate::cluster::Reign;
-use crate::leader::{Leader, LeaderParts, LeaseBlock, SoftState, busy_error, explain_if_frozen};
+use crate::leader::{
+    ClientRequest, Leader, LeaderParts, LeaseBlock, SoftState, busy_error, explain_if_frozen,
+};
 use crate::overview::full_quotas::RefusingQuotas;
 
 /// Maximum number of client calls that are being answered at one time.
@@ -142,8 +144,8 @@ impl Context {
         command: Command,
     ) -> Result<CommittedCommand, Refusal> {
         let _permit = self.acquire_call_permit()?;
-        let first_unacked = request.map_or(0, |request| request.first_unacked);
-        self.propose(Some(parse_request_id(request)?), first_unacked, command).await
+        let ClientRequest { id, first_unacked } = parse_request(request)?;
+        self.propose(Some(id), first_unacked, command).await
     }
 
     /// Proposes a command that belongs to no client's request.
@@ -193,6 +195,14 @@ impl Context {
         }
         let now = self.node.date().await;
         self.node.propose(Proposal { request, first_unacked, now, command }).await
+    }
+
+    /// Proposes a command without checking its session, and without a second attempt.
+    pub(super) async fn propose_unchecked(
+        &self,
+        command: Command,
+    ) -> Result<(LogIndex, Result<Applied, Rejected>)> {
+        self.node.propose(Proposal::internal(self.node.date().await, command)).await
     }
 
     /// Revokes the leases of a file, and records its exact length. It gets no new lease until the result is dropped.

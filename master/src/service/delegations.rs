@@ -19,9 +19,10 @@ use tokio::sync::watch;
 use tonic::{Request, Response};
 
 use crate::cluster::FENCE;
+use crate::leader::ClientRequest;
 use crate::service::context::Context;
 use crate::service::messages::refusal::Refusal;
-use crate::service::{Answer, parse_request_id};
+use crate::service::{Answer, parse_request};
 
 /// How long a call to `Watch` waits for another client that wants a directory.
 const WATCH: Duration = Duration::from_secs(1);
@@ -114,10 +115,8 @@ impl RecallGuard<'_> {
     /// leader may have renewed the delegation until then.
     fn mark_ending_if_silent(&self, reign_started: Moment, now: Moment) -> bool {
         let mut state = self.delegation_holders.state.lock();
-        let renewed = state
-            .renewed
-            .get(&self.delegation.0)
-            .map_or(reign_started, |renewed| reign_started.max(*renewed));
+        let renewed = state.renewed.get(&self.delegation.0);
+        let renewed = renewed.map_or(reign_started, |renewed| reign_started.max(*renewed));
         let is_silent = now.since(renewed) >= SILENCE;
         if is_silent {
             state.ending.insert(self.delegation);
@@ -156,9 +155,8 @@ impl pb::claims_server::Claims for DelegationService {
         let request = request.into_inner();
         self.context.require_leadership()?;
         let _permit = self.context.acquire_call_permit()?;
-        let id = parse_request_id(request.request)?;
+        let ClientRequest { id, first_unacked } = parse_request(request.request)?;
         let directory = EntryId::from_raw(request.directory);
-        let first_unacked = request.request.map_or(0, |request| request.first_unacked);
         let command = Command::Claim { directory, client: id.client, ids: request.ids };
         self.context.note_command(&command);
         // If another client has the delegation, don't end it: the two would keep taking the directory from each other.
@@ -187,13 +185,10 @@ impl pb::claims_server::Claims for DelegationService {
 
     async fn unclaim(&self, request: Request<pb::UnclaimRequest>) -> Answer<pb::RevReply> {
         let request = request.into_inner();
-        let client = parse_request_id(request.request)?.client;
+        let client = parse_request(request.request)?.id.client;
         let directories = request.directories.into_iter().map(EntryId::from_raw).collect();
-        let rev = self
-            .context
-            .propose_mutation(request.request, Command::Unclaim { client, directories })
-            .await?
-            .rev;
+        let command = Command::Unclaim { client, directories };
+        let rev = self.context.propose_mutation(request.request, command).await?.rev;
         Ok(Response::new(pb::RevReply { rev }))
     }
 

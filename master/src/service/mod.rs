@@ -31,13 +31,14 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, TryFutureExt};
 use gfs_proto::access::{CheckedRoutes, with_access_check};
-use gfs_proto::id::{ClusterId, RequestId};
+use gfs_proto::id::ClusterId;
 use gfs_proto::leader::CLUSTER_KEY;
 use gfs_proto::monitor::with_monitoring_pages;
 use gfs_proto::net::{Listener, WINDOW_BYTES};
 use gfs_proto::path::PATH_BYTES_MAX;
 use gfs_proto::process::ProcessService;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
+use gfs_proto::task::every;
 use gfs_proto::trace::SpanStore;
 use gfs_proto::{Environment, Error, Result, pb};
 use gfs_raft::Node;
@@ -56,7 +57,6 @@ use clients::{FileService, master::MasterService};
 use context::Context;
 use delegations::DelegationService;
 use events::EventService;
-use gfs_proto::task::every;
 use locks::LockService;
 use members::{heartbeats::RegistryService, peer::PeerService};
 use monitor::Monitor;
@@ -66,7 +66,7 @@ use traces::TraceService;
 use volumes::{VolumeService, updates::VolumeUpdater};
 
 use crate::access::Access;
-use crate::leader::Leader;
+use crate::leader::{ClientRequest, Leader};
 use crate::overview::Meters;
 
 /// Largest request of a client: two paths with some numbers, or an extended attribute of 64 KiB with its name.
@@ -265,8 +265,10 @@ fn check_request_cluster(ours: ClusterId, request: Request<()>) -> Result<Reques
     Ok(request)
 }
 
-fn parse_request_id(request: Option<pb::RequestId>) -> Result<RequestId> {
-    let request = request.map(RequestId::from).filter(|request| request.client.raw() != 0);
+fn parse_request(request: Option<pb::RequestId>) -> Result<ClientRequest> {
+    let parse =
+        |request: pb::RequestId| ClientRequest { id: request.into(), first_unacked: request.first_unacked };
+    let request = request.map(parse).filter(|request| request.id.client.raw() != 0);
     request.ok_or_else(|| Error::bad_argument("a call that changes something needs a session's request id"))
 }
 

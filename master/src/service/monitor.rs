@@ -141,11 +141,8 @@ impl Monitor {
 /// as green.
 fn update_health_check_metrics(findings: &[Finding]) {
     for light in Light::ALL {
-        let worst = findings
-            .iter()
-            .filter(|finding| finding.is(*light) && !finding.planned)
-            .map(|finding| finding.color)
-            .max();
+        let unplanned = findings.iter().filter(|finding| finding.is(*light) && !finding.planned);
+        let worst = unplanned.map(|finding| finding.color).max();
         gauge!("gfs_finding", "light" => light.name()).set(worst.unwrap_or_default());
     }
 }
@@ -194,13 +191,8 @@ fn update_cluster_metrics(measured: &Measured) {
     if status.counted {
         // A silent volume must not end the alerts about the other groups, so these add what is known.
         let with_volumes = |own: u64, count: fn(&ClusterOverview) -> Option<u64>| {
-            gauge_value(
-                volumes
-                    .iter()
-                    .filter_map(HeardVolume::current)
-                    .filter_map(count)
-                    .fold(own, u64::saturating_add),
-            )
+            let counts = volumes.iter().filter_map(HeardVolume::current).filter_map(count);
+            gauge_value(counts.fold(own, u64::saturating_add))
         };
         gauge!("gfs_chunks_below_goal")
             .set(with_volumes(status.chunks_below_goal, |now| now.chunks_below_goal));
@@ -299,10 +291,8 @@ fn update_server_metrics(server: &pb::ServerStatus, more: &pb::ServerDetails) {
     set("gfs_chunkserver_maintenance", more.maintenance_ms.is_some().into());
     set("gfs_chunkserver_slow", (more.slow_ms > 0).into());
     set("gfs_chunkserver_reachable", more.unreachable.is_empty().into());
-    set(
-        "gfs_chunkserver_failed_disks",
-        more.disks.iter().filter(|disk| !disk.failure.is_empty()).count() as u64,
-    );
+    let failed_disks = more.disks.iter().filter(|disk| !disk.failure.is_empty());
+    set("gfs_chunkserver_failed_disks", failed_disks.count() as u64);
     if server.alive {
         set("gfs_chunkserver_free_bytes", server.free_bytes);
         set("gfs_chunkserver_total_bytes", server.total_bytes);

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use gfs_proto::access::{Caller, current_call};
 use gfs_proto::id::{ClientId, ServerId};
 use gfs_proto::trace::{SpanStore, TRACES_ASKED_MAX, keep_worst};
-use gfs_proto::{Error, Result, pb};
+use gfs_proto::{Result, pb};
 use gfs_state::lookup::holders::open_holders;
 use gfs_state::{Entry, View};
 use parking_lot::Mutex;
@@ -19,6 +19,7 @@ use told::{ReportingInterface, Told};
 
 use super::Answer;
 use super::context::Context;
+use super::messages::convert::check_size;
 
 /// Maximum number of holders that are named for one file.
 const HOLDERS_MAX: usize = 3;
@@ -43,10 +44,7 @@ impl pb::trails_server::Trails for TraceService {
 
     async fn calls(&self, request: Request<pb::CallsRequest>) -> Answer<pb::CallsReply> {
         let request = request.into_inner();
-        if request.trails.len() > TRACES_ASKED_MAX {
-            let (size, limit) = (request.trails.len() as u64, TRACES_ASKED_MAX as u64);
-            return Err(Error::TooLarge { what: "the list of traces".into(), size, limit }.into());
-        }
+        check_size("the list of traces", request.trails.len(), TRACES_ASKED_MAX)?;
         let mut reply =
             pb::CallsReply { name: self.context.node.id().name().to_string(), ..Default::default() };
         if request.relay {
@@ -105,9 +103,7 @@ impl TraceService {
     pub(super) fn name_of_session(&self, session: ClientId) -> String {
         let mut reports = self.reporting_interfaces().into_iter().map(|interface| interface.report);
         let found = reports.find(|report| report.session == session.raw());
-        found.map_or_else(
-            || format!("the session {session}"),
-            |report| format!("{} {}", report.kind, report.name),
-        )
+        let name = found.map(|report| format!("{} {}", report.kind, report.name));
+        name.unwrap_or_else(|| format!("the session {session}"))
     }
 }

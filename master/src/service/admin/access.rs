@@ -22,7 +22,7 @@ use tonic::{Request, Response};
 use crate::access::policy_of;
 use crate::service::audit::note_change;
 use crate::service::context::Context;
-use crate::service::messages::convert::parse_path;
+use crate::service::messages::convert::{check_size, parse_path};
 use crate::service::volumes::updates::VolumeUpdater;
 use crate::service::{Answer, to_millis};
 
@@ -83,12 +83,8 @@ impl pb::access_server::Access for AccessService {
             let subject =
                 Subject { is_change: true, what: "prepare the cluster".into(), path: None, target: None };
             let notes = CallNotes { subject: subject.into(), index: rev.into(), ..CallNotes::default() };
-            self.context.record_in_audit_log(
-                &Call { address, ..Call::default() },
-                Method::AccessPrepare,
-                Some(&notes),
-                None,
-            );
+            let call = Call { address, ..Call::default() };
+            self.context.record_in_audit_log(&call, Method::AccessPrepare, Some(&notes), None);
         }
         Ok(Response::new(pb::RevReply { rev }))
     }
@@ -181,10 +177,9 @@ impl pb::access_server::Access for AccessService {
 
     async fn list_users(&self, request: Request<pb::ListUsersRequest>) -> Answer<pb::ListUsersReply> {
         self.context.require_keys(Method::AccessListUsers).await?;
-        let (users, _) = self
-            .context
-            .read_state(None, |view| access::users(view, &request.get_ref().after, PAGE_USERS))
-            .await?;
+        let after = request.into_inner().after;
+        let (users, _) =
+            self.context.read_state(None, |view| access::users(view, &after, PAGE_USERS)).await?;
         let more = users.len() == PAGE_USERS;
         Ok(Response::new(pb::ListUsersReply { users: users.into_iter().map(Into::into).collect(), more }))
     }
@@ -313,12 +308,8 @@ impl AccessService {
 
     /// Volumes copy all users. One that can't read a user takes no more updates, and soon stops serving.
     fn check_volumes_have_version(&self, needed: u32) -> Result<()> {
-        for answer in self
-            .volumes
-            .volume_answers()?
-            .into_iter()
-            .filter(|answer| answer.volume.state != VolumeState::Leaving)
-        {
+        let answers = self.volumes.volume_answers()?.into_iter();
+        for answer in answers.filter(|answer| answer.volume.state != VolumeState::Leaving) {
             let path = answer.volume.path;
             match answer.overview.map_or(0, |overview| overview.version) {
                 version if version >= needed => {}
@@ -370,15 +361,10 @@ impl AccessService {
         let key = PublicKey::parse(&request.present_key).ok().filter(is_known).unwrap_or(key);
         note_change(format_args!("sign the key {:?} of the {} {uuid}", key.fingerprint(), role.name()));
         if role == Role::Chunkserver {
-            access::check_key(
-                &self.context.view(),
-                known.as_deref(),
-                key.fingerprint(),
-                &proof,
-                settings.is_closed,
-            )?;
-            if !known.unwrap_or_default().contains(&key.fingerprint()) {
-                self.change_access(AccessChange::NoteKey { uuid, key: key.fingerprint(), proof }).await?;
+            let (known, key) = (known.as_deref(), key.fingerprint());
+            access::check_key(&self.context.view(), known, key, &proof, settings.is_closed)?;
+            if !known.unwrap_or_default().contains(&key) {
+                self.change_access(AccessChange::NoteKey { uuid, key, proof }).await?;
             }
         }
         let view = self.context.view();
@@ -423,10 +409,7 @@ fn parse_user(record: Option<pb::UserRecord>) -> Result<User> {
     let record = record.ok_or_else(|| Error::bad_argument("the masters don't know this kind of user"))?;
     let user = User { is_disabled: false, ..User::from(record) };
     check_name(&user.name)?;
-    if user.groups.len() > GROUPS_MAX {
-        let what = "the list of groups".to_owned();
-        return Err(Error::TooLarge { what, size: user.groups.len() as u64, limit: GROUPS_MAX as u64 });
-    }
+    check_size("the list of groups", user.groups.len(), GROUPS_MAX)?;
     if user.root && user.kind != UserKind::Host {
         return Err(Error::bad_argument("--root needs --host: only the token of a host can act as root"));
     }
@@ -434,14 +417,10 @@ fn parse_user(record: Option<pb::UserRecord>) -> Result<User> {
         if !matches!(user.kind, UserKind::User | UserKind::Host) {
             return Err(Error::bad_argument("only a plain user or a host can be confined to a directory"));
         }
-        if parse_path(&to.path)?
-            .names()
-            .next()
-            .is_none_or(|first| path_permissions::is_reserved(EntryId::ROOT, first))
-        {
-            return Err(Error::bad_argument(
-                "a token can't be confined to / or to /.gfs: name another directory",
-            ));
+        let path = parse_path(&to.path)?;
+        if path.names().next().is_none_or(|first| path_permissions::is_reserved(EntryId::ROOT, first)) {
+            let what = "a token can't be confined to / or to /.gfs: name another directory";
+            return Err(Error::bad_argument(what));
         }
     }
     Ok(user)

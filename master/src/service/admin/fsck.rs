@@ -63,11 +63,8 @@ impl AdminService {
         let mut asked = Vec::new();
         for piece in replicas.iter().filter(|_| !request.only_reports) {
             let stored = cluster::stored_handle(handle, piece.shard);
-            asked.push(self.context.parts.servers.inspect_replicas(
-                &reign,
-                stored,
-                std::slice::from_ref(&piece.server),
-            ));
+            let server = std::slice::from_ref(&piece.server);
+            asked.push(self.context.parts.servers.inspect_replicas(&reign, stored, server));
         }
         let replies = join_all(asked).await.into_iter().flatten();
         let mut checked = self.describe_checked_chunk(ChunkIndex::default(), &chunk, health, &replicas);

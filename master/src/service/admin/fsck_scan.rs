@@ -112,10 +112,8 @@ impl Survey {
         let former: Vec<EntryId> = match file.file_version_key() {
             Some(at) => {
                 let kept: Option<Edition> = read::row(view, Table::Entry, &at.row_key())?;
-                [at.top]
-                    .into_iter()
-                    .chain(kept.into_iter().flat_map(|kept| kept.directories).map(|it| it.id))
-                    .collect()
+                let below = kept.into_iter().flat_map(|kept| kept.directories).map(|it| it.id);
+                [at.top].into_iter().chain(below).collect()
             }
             None => file.more.deleted_from.iter().map(|it| it.id).collect(),
         };
@@ -229,11 +227,8 @@ impl AdminService {
         let after = request.after.unwrap_or_default();
         let from = (EntryId::from_raw(after.file), ChunkIndex::from_raw(after.index));
         let scope = SurveyScope::below(EntryId::from_raw(request.directory));
-        let files = scope
-            .top
-            .map(|top| small_trees::files_ever_below(&self.context.view(), top))
-            .transpose()?
-            .flatten();
+        let files_below = |top| small_trees::files_ever_below(&self.context.view(), top);
+        let files = scope.top.map(files_below).transpose()?.flatten();
         let mut survey = Survey {
             scope,
             files,

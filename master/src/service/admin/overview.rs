@@ -130,10 +130,8 @@ impl OverviewService {
                     let ask = |mut master: Master| async move {
                         master.cluster_details(pb::ClusterDetailsRequest {}).await
                     };
-                    ClusterOverview::of_older_leader(
-                        &self.context.node.ask_leader(ask).await?,
-                        self.context.wall(),
-                    )
+                    let details = self.context.node.ask_leader(ask).await?;
+                    ClusterOverview::of_older_leader(&details, self.context.wall())
                 }
                 answer => answer?,
             };
@@ -404,13 +402,8 @@ impl OverviewService {
         };
         let totals = Some(self.state.own_traffic.totals());
         let crashes = self.meters.crashes.lock().own.count(self.context.wall());
-        let own = pb::MasterReport {
-            master: self.context.node.id().raw(),
-            totals,
-            applied,
-            audit_lines_lost,
-            crashes,
-        };
+        let master = self.context.node.id().raw();
+        let own = pb::MasterReport { master, totals, applied, audit_lines_lost, crashes };
         self.record_master_report(own);
         self.meters.traffic.lock().sample(now, self.context.wall());
         let outcome = match self.context.require_leadership() {

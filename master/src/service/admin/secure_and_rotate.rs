@@ -108,12 +108,8 @@ impl AccessService {
             return Ok(());
         };
         let is_ready = |report: &pb::AccessReport| report.certified_by.contains(&newest.to_bytes());
-        if !self
-            .reports_of_other_masters()
-            .await?
-            .iter()
-            .all(|(_, report)| report.as_ref().is_ok_and(is_ready))
-        {
+        let reports = self.reports_of_other_masters().await?;
+        if !reports.iter().all(|(_, report)| report.as_ref().is_ok_and(is_ready)) {
             return Ok(());
         }
         let change = match settings.coming_authority() {
@@ -255,20 +251,16 @@ impl AccessService {
         };
         let late = status.servers.iter().find(|server| server.problem == NOT_FETCHED);
         if let Some(server) = late.filter(|_| age < SERVERS_TIMEOUT) {
-            return Err(Error::unavailable(format!(
-                "{} has yet to fetch its certificate: try again",
-                name(server)
-            )));
+            let what = format!("{} has yet to fetch its certificate: try again", name(server));
+            return Err(Error::unavailable(what));
         }
         // When the temporary CA is dropped, the masters end their connections and make new ones.
         let is_changing_over = age < SERVERS_TIMEOUT && settings.coming_authority().is_none();
         let absent =
             status.servers.iter().find(|server| [SILENT_MASTER, OUTDATED_MASTER].contains(&&*server.problem));
         if let Some(server) = absent.filter(|_| is_changing_over) {
-            return Err(Error::unavailable(format!(
-                "{} has yet to answer with the new CA: try again",
-                name(server)
-            )));
+            let what = format!("{} has yet to answer with the new CA: try again", name(server));
+            return Err(Error::unavailable(what));
         }
         let unconfirmed_user = status.outdated_users.first().filter(|_| age < RECONNECTED_TIMEOUT);
         if let Some(user) = uninformed_user.as_ref().filter(|_| age < PROGRAMS_TIMEOUT).or(unconfirmed_user) {
@@ -276,10 +268,8 @@ impl AccessService {
                 "the programs of {user} have yet to ask for the new CA: try again in a minute"
             )));
         }
-        refuse(
-            status.servers.iter().filter(|server| !server.problem.is_empty()).map(name).collect(),
-            "--anyway",
-        )?;
+        let locked_out = status.servers.iter().filter(|server| !server.problem.is_empty());
+        refuse(locked_out.map(name).collect(), "--anyway")?;
         if request.lock_out_clients { Ok(()) } else { refuse(clients(&status), "--lock-out-clients") }
     }
 

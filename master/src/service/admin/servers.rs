@@ -9,8 +9,7 @@ use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::{Error, Result, pb};
 use gfs_raft::within_term;
 use gfs_state::admin::checks::are_deletions_stopped;
-use gfs_state::lookup::file_versions;
-use gfs_state::lookup::read;
+use gfs_state::lookup::{file_versions, read};
 use gfs_state::{Chunk, Command, Rejected, Server, View};
 use tonic::{Request, Response};
 
@@ -118,10 +117,8 @@ impl pb::servers_server::Servers for AdminService {
     async fn set_lost_after(&self, request: Request<pb::SetLostAfterRequest>) -> Answer<pb::RevReply> {
         let lost_after_ms = request.into_inner().lost_after_ms;
         if !(LOST_AFTER_MIN..=MAINTENANCE_MAX).contains(&Duration::from_millis(lost_after_ms)) {
-            return Err(Error::bad_argument(
-                "the time after which a chunkserver is lost must be from 5 seconds to 30 days",
-            )
-            .into());
+            let what = "the time after which a chunkserver is lost must be from 5 seconds to 30 days";
+            return Err(Error::bad_argument(what).into());
         }
         self.context.require_leadership()?;
         let rev = self.context.commit(Command::SetLostAfter { lost_after_ms }).await?.rev;
@@ -159,10 +156,8 @@ impl pb::servers_server::Servers for AdminService {
         let visit = |cluster: &Cluster, chunk: &Chunk, now| {
             affected.add_if_affected(cluster, chunk, &stopped, enough, now)
         };
-        let next = self
-            .visit_chunks_on(&stopped, from, request.from.map(|_| PAGE_TIME), visit)
-            .await?
-            .map(ChunkHandle::raw);
+        let time_limit = request.from.map(|_| PAGE_TIME);
+        let next = self.visit_chunks_on(&stopped, from, time_limit, visit).await?.map(ChunkHandle::raw);
         let (files, rev) = self.context.read_state(None, |view| affected.files_with_paths(view)).await?;
         let AffectedChunks { unreadable, below, more, .. } = affected;
         Ok(Response::new(pb::CheckStopReply { unreadable, below, files, more, rev, next }))
@@ -230,10 +225,8 @@ impl AffectedChunks {
             // One server has at most one copy.
             return;
         } else {
-            members
-                .map(|server| cluster.usable_copies(chunk, &BTreeSet::from([*server]), now))
-                .min()
-                .unwrap_or(before)
+            let without = |server: &ServerId| cluster.usable_copies(chunk, &BTreeSet::from([*server]), now);
+            members.map(without).min().unwrap_or(before)
         };
         if after == before || after >= copies_goal(chunk).min(enough) {
             return;

@@ -6,8 +6,7 @@ use gfs_plan::placement::Candidate;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, MasterId, ServerId};
 use gfs_proto::pb::server_details::Intake;
 use gfs_proto::{Error, Result, pb};
-use gfs_raft::within_term;
-use gfs_raft::{Member, ReadView};
+use gfs_raft::{Member, ReadView, within_term};
 use gfs_state::lookup::read;
 use gfs_state::schema::command::LEVEL;
 use gfs_state::{Chunk, Command, Rejected};
@@ -50,10 +49,9 @@ impl AdminService {
             tokio::task::yield_now().await;
         }
         let counted = counted && self.context.soft.has_all_reports()?;
-        let (below, without) = self
-            .context
-            .soft
-            .with(|cluster, _, _| (cluster.weak_chunks().len(), cluster.unreadable_chunks().len()));
+        let soft = &self.context.soft;
+        let (below, without) =
+            soft.with(|cluster, _, _| (cluster.weak_chunks().len(), cluster.unreadable_chunks().len()));
         Ok(pb::ClusterStatusReply {
             cluster: self.context.node.cluster().to_string(),
             term: leadership.term.raw(),
@@ -255,13 +253,8 @@ impl AdminService {
         }
         let unreadable_from = |from: ChunkHandle| -> Vec<ChunkHandle> {
             self.context.soft.with(|cluster, _, _| {
-                cluster
-                    .counted
-                    .unreadable_chunks()
-                    .iter_from(from)
-                    .take(SEARCH_PAGE)
-                    .map(|(handle, ())| handle)
-                    .collect()
+                let unreadable = cluster.unreadable_chunks().iter_from(from);
+                unreadable.take(SEARCH_PAGE).map(|(handle, ())| handle).collect()
             })
         };
         let may_have = |handle: ChunkHandle| match read::chunk(&self.context.view(), handle) {

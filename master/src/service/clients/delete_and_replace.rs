@@ -8,19 +8,18 @@ use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
 use gfs_raft::within_term;
-use gfs_state::lookup::path_walk;
-use gfs_state::lookup::read;
+use gfs_state::lookup::{path_walk, read};
 use gfs_state::schema::address::Address;
 use gfs_state::schema::command::UNDO_LEVEL;
 use gfs_state::{Applied, Command, Condition, Entry, Proposal, Rejected, apply};
 
 use super::FileService;
 use crate::cluster::Reign;
-use crate::leader::explain_if_frozen;
+use crate::leader::{ClientRequest, explain_if_frozen};
 use crate::service::context::caller::calling_actor;
 use crate::service::messages::convert;
 use crate::service::messages::refusal::Refusal;
-use crate::service::{CommittedCommand, parse_request_id};
+use crate::service::{CommittedCommand, parse_request};
 
 /// How long one request waits for a large snapshot before the client is told to try again.
 const BUILD_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -95,14 +94,9 @@ impl FileService {
         let Ok(directory) = path_walk::look_up(&self.context.caller_view(), &named) else { return Ok(()) };
         if self.context.cluster_version()? >= UNDO_LEVEL {
             let command =
-                Command::BeginRemoval { directory: directory.id, client: parse_request_id(request)?.client };
+                Command::BeginRemoval { directory: directory.id, client: parse_request(request)?.id.client };
             // If the directory is gone or frozen, the client's next call tells it so.
-            drop(
-                self.context
-                    .node
-                    .propose(Proposal::internal(self.context.node.date().await, command))
-                    .await?,
-            );
+            drop(self.context.propose_unchecked(command).await?);
         }
         Ok(())
     }
@@ -120,7 +114,7 @@ impl FileService {
         }
         // Catch up with the log first: it may hold the answer to an earlier attempt of this request.
         self.context.catch_up_with_leader().await?;
-        let request = parse_request_id(request)?;
+        let request = parse_request(request)?.id;
         let view = self.context.view();
         if read::stored_reply(&view, request.client, request.sequence)?.is_some() {
             return Ok(None);
@@ -165,11 +159,8 @@ impl FileService {
                         };
                 }
                 (Err(Error::TooLarge { .. }), Some(request)) => {
-                    let command = Command::BeginSnapshot {
-                        source: source.clone(),
-                        target: target.clone(),
-                        request: request.into(),
-                    };
+                    let (source, target) = (source.clone(), target.clone());
+                    let command = Command::BeginSnapshot { source, target, request: request.into() };
                     self.build_large_snapshot(request.into(), command).await?;
                 }
                 (_, _) => return Ok(convert::entry_reply(made?)?),
@@ -202,9 +193,8 @@ impl FileService {
     /// Starts the build of a large snapshot and waits for its end. The caller then repeats the request to get
     /// its answer.
     async fn build_large_snapshot(&self, request: RequestId, begin: Command) -> Result<()> {
-        let proposal = Proposal::internal(self.context.node.date().await, begin);
         // Report only `Frozen`. Any other refusal comes up again when the caller repeats the client's request.
-        if let Err(rejected @ Rejected::Frozen { .. }) = self.context.node.propose(proposal).await?.1 {
+        if let Err(rejected @ Rejected::Frozen { .. }) = self.context.propose_unchecked(begin).await?.1 {
             return Err(explain_if_frozen(&self.context.caller_view(), rejected));
         }
         let mut applied = self.context.node.watch_applied_index();
@@ -241,8 +231,7 @@ impl FileService {
         if file.is_none() || calling_actor().is_none() {
             return Ok(file);
         }
-        let first_unacked = request.map_or(0, |request| request.first_unacked);
-        let request = parse_request_id(request)?;
+        let ClientRequest { id: request, first_unacked } = parse_request(request)?;
         self.context.check_session_is_callers(request.client).await?;
         let now = UnixMs::default();
         let proposal = Proposal { request: Some(request), first_unacked, now, command: command.clone() };

@@ -46,10 +46,8 @@ impl pb::drafts_server::Drafts for FileService {
             };
             drafts.extend(together.iter().map(draft));
         }
-        Ok(Response::new(pb::BeginReply {
-            drafts: self.chunks.with_draft_chunk_tokens(drafts)?,
-            can_inherit: true,
-        }))
+        let drafts = self.chunks.with_draft_chunk_tokens(drafts)?;
+        Ok(Response::new(pb::BeginReply { drafts, can_inherit: true }))
     }
 
     async fn publish_all(&self, request: Request<pb::PublishAllRequest>) -> Answer<pb::PublishAllReply> {
@@ -121,12 +119,8 @@ impl pb::drafts_server::Drafts for FileService {
         let handle =
             self.chunks.verified_handle_or_dummy(request.handle, &request.servers, &request.receipt)?;
         let members: Vec<ServerId> = request.servers.into_iter().map(ServerId::from_raw).collect();
-        let command = Command::PublishInto {
-            file: EntryId::from_raw(request.file),
-            length: request.length,
-            handle,
-            members: members.clone(),
-        };
+        let (file, length) = (EntryId::from_raw(request.file), request.length);
+        let command = Command::PublishInto { file, length, handle, members: members.clone() };
         let published = self.context.propose_mutation(request.request, command).await?;
         self.context.parts.drafts.record_published([(handle, &*members)]);
         self.file_reply(published)

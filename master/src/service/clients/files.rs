@@ -8,8 +8,7 @@ use gfs_proto::path::Name;
 use gfs_proto::pattern::{PathPattern, Pattern};
 use gfs_proto::versions::VersionRule;
 use gfs_proto::{Error, Result, pb};
-use gfs_raft::ReadView;
-use gfs_raft::within_term;
+use gfs_raft::{ReadView, within_term};
 use gfs_state::chunks::write_tracking;
 use gfs_state::lookup::coding_rules::nearest_rule;
 use gfs_state::lookup::find::Search;
@@ -26,14 +25,13 @@ use super::FileService;
 use super::lookup::StateAge;
 use super::master::page_limit;
 use super::versions::removal_reply;
-use crate::leader::AppendAcross;
-use crate::leader::{ClientRequest, Truncation};
+use crate::leader::{AppendAcross, Truncation};
 use crate::service::audit::{note_lookup, note_lookup_by_id};
 use crate::service::context::caller::calling_actor;
 use crate::service::messages::refusal::Refusal;
 use crate::service::messages::{attributes, convert};
 use crate::service::volumes::admission::check_knows_volumes;
-use crate::service::{Answer, CommittedCommand, parse_request_id};
+use crate::service::{Answer, CommittedCommand, parse_request};
 
 /// How long setting a modification time waits for silent chunkservers.
 const EARLIER_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
@@ -175,11 +173,8 @@ impl pb::files_server::Files for FileService {
         }
         let command = Command::Change { at, condition, changes };
         if let Some(file) = self.file_if_command_is_allowed(file, request.request, &command).await? {
-            self.context
-                .parts
-                .lengths
-                .record_latest_writes(&self.context.require_leadership()?, file)
-                .await?;
+            let reign = self.context.require_leadership()?;
+            self.context.parts.lengths.record_latest_writes(&reign, file).await?;
         }
         self.file_reply(self.context.propose_mutation(request.request, command).await?)
     }
@@ -193,16 +188,9 @@ impl pb::files_server::Files for FileService {
         self.context.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
         let _permit = self.context.acquire_call_permit()?;
         let reign = self.context.require_leadership()?;
-        let first_unacked = request.request.map_or(0, |request| request.first_unacked);
-        let truncation = Truncation {
-            request: ClientRequest { id: parse_request_id(request.request)?, first_unacked },
-            file: EntryId::from_raw(request.file),
-            length: request.length,
-        };
-        self.context.note_write(
-            truncation.file,
-            format_args!("truncate {} to {} bytes", truncation.file, request.length),
-        );
+        let (file, length) = (EntryId::from_raw(request.file), request.length);
+        let truncation = Truncation { request: parse_request(request.request)?, file, length };
+        self.context.note_write(file, format_args!("truncate {file} to {length} bytes"));
         // Catch up with the log first: it may hold the answer to an earlier attempt of this request.
         self.context.catch_up_with_leader().await?;
         if let Some(first_answer) = self.check_truncation(truncation).await? {
@@ -219,17 +207,14 @@ impl pb::files_server::Files for FileService {
         self.context.require_leader_at_version(PRECONDITIONS_LEVEL).await?;
         let _permit = self.context.acquire_call_permit()?;
         let reign = self.context.require_leadership()?;
-        let first_unacked = request.map_or(0, |request| request.first_unacked);
-        let request = ClientRequest { id: parse_request_id(request)?, first_unacked };
+        let request = parse_request(request)?;
         let file = EntryId::from_raw(file);
         self.context.note_write(file, format_args!("append to {file} at {offset}"));
         self.context.check_session_is_callers(request.id.client).await?;
         self.context.read_state(None, |view| permissions::check_file(view, file, DataUse::Write)).await?;
         let part = |pb::PushedPart { handle, data_id, length }| {
-            (
-                ChunkHandle::from_raw(handle),
-                pb::WriteMeta { request: append, data_id, length, ..Default::default() },
-            )
+            let meta = pb::WriteMeta { request: append, data_id, length, ..Default::default() };
+            (ChunkHandle::from_raw(handle), meta)
         };
         let append = AppendAcross { request, file, offset, parts: parts.into_iter().map(part).collect() };
         let (rev, decided) = self.context.parts.truncations.append_across(&reign, append).await?;

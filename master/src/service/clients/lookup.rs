@@ -48,10 +48,8 @@ impl FileService {
             if confinement::of(view).is_some() && append_lock::is_own_lock(view, &at) {
                 let (view_of_all, at) =
                     (Overlay::new(view).acting_for(None), Address { follow: false, ..at.clone() });
-                return Ok((
-                    attributes::describe_entry(view, &path_walk::look_up(&view_of_all, &at)?)?,
-                    Vec::new(),
-                ));
+                let entry = path_walk::look_up(&view_of_all, &at)?;
+                return Ok((attributes::describe_entry(view, &entry)?, Vec::new()));
             }
             let entry = path_walk::look_up(view, &at)?;
             let chunks = if count > 0
@@ -99,11 +97,8 @@ impl FileService {
                 },
                 Err(_) => pb::LookResult::default(),
             };
-            results.push(if result.encoded_len() <= GROUPED_BYTES_MAX {
-                result
-            } else {
-                pb::LookResult::default()
-            });
+            let fits = result.encoded_len() <= GROUPED_BYTES_MAX;
+            results.push(if fits { result } else { pb::LookResult::default() });
         }
         Ok(pb::LookAllReply { results })
     }

@@ -14,10 +14,9 @@ use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
 use gfs_raft::ReadView;
-use gfs_state::lookup::path_walk;
 use gfs_state::lookup::permissions::{self, DataUse};
 use gfs_state::lookup::volumes::volume_list;
-use gfs_state::lookup::{confinement, path_permissions, read};
+use gfs_state::lookup::{confinement, path_permissions, path_walk, read};
 use gfs_state::metadata::quota;
 use gfs_state::schema::address::Address;
 use gfs_state::schema::command::UNDO_LEVEL;
@@ -26,11 +25,10 @@ use gfs_state::{Applied, Command};
 use tonic::{Request, Response};
 
 use super::FileService;
-use crate::cluster::NewReplicas;
-use crate::cluster::Shortage;
+use crate::cluster::{NewReplicas, Shortage};
 use crate::leader::{ChunkPosition, ClientLease, busy_error};
 use crate::service::admin::AdminService;
-use crate::service::audit::{note_lookup, note_lookup_by_id};
+use crate::service::audit::{note_change, note_lookup, note_lookup_by_id};
 use crate::service::chunk_tokens::{ChunkAccess, chunks_to_locate};
 use crate::service::context::Context;
 use crate::service::context::caller::open_session_command;
@@ -147,11 +145,8 @@ impl pb::master_server::Master for MasterService {
         let request = request.into_inner();
         let path = convert::parse_path(&request.path)?;
         let command = Command::Delete { path: path.clone(), recursive: request.recursive };
-        let rev = self
-            .files
-            .end_leases_and_propose_unlink(request.request, &Address::from(&path), command)
-            .await?
-            .rev;
+        let at = Address::from(&path);
+        let rev = self.files.end_leases_and_propose_unlink(request.request, &at, command).await?.rev;
         Ok(Response::new(pb::RevReply { rev }))
     }
 
@@ -161,10 +156,8 @@ impl pb::master_server::Master for MasterService {
         let target = convert::parse_path(&request.target)?;
         let command = Command::Rename { source, target: target.clone(), replace: request.replace };
         let rev = if request.replace {
-            self.files
-                .end_leases_and_propose_unlink(request.request, &Address::from(&target), command)
-                .await?
-                .rev
+            let at = Address::from(&target);
+            self.files.end_leases_and_propose_unlink(request.request, &at, command).await?.rev
         } else {
             self.context.propose_mutation(request.request, command).await?.rev
         };
@@ -228,11 +221,8 @@ impl pb::master_server::Master for MasterService {
             }
             if request.only_real_paths {
                 let real_paths = path_walk::other_meanings(view, &below);
-                return Ok(pb::ListTrashReply {
-                    real_paths,
-                    can_put_back: read::cluster_level(view)? >= UNDO_LEVEL,
-                    ..Default::default()
-                });
+                let can_put_back = read::cluster_level(view)? >= UNDO_LEVEL;
+                return Ok(pb::ListTrashReply { real_paths, can_put_back, ..Default::default() });
             }
             Ok(convert::trash_reply(
                 &read::restorable_entries(view, clock.wall(), &below, after, page_limit(request.limit))?,
@@ -297,11 +287,8 @@ impl pb::master_server::Master for MasterService {
             // The chunk exists, so no command is needed. This works even if the masters' disks are nearly full.
             Some((index, chunk)) => (index, chunk.handle),
             None => {
-                self.context
-                    .parts
-                    .leases
-                    .end_appends_before(&reign, ChunkPosition { file, index: wanted })
-                    .await?;
+                let position = ChunkPosition { file, index: wanted };
+                self.context.parts.leases.end_appends_before(&reign, position).await?;
                 let (members, primary) = place_new_chunk(&self.context, entry.replication, &[])?;
                 let command = Command::AddChunk { file, expected_count, members, primary };
                 let applied = self.context.propose_mutation(request.request, command).await?.applied;
@@ -313,8 +300,7 @@ impl pb::master_server::Master for MasterService {
         };
         let position = ChunkPosition { file, index };
         let leased = self.context.parts.leases.unshare_and_lease_chunk(&reign, position, handle, None).await;
-        let leased = leased.map_err(|error| blame_full_servers(&self.context, error))?;
-        let lease = Some(self.chunks.with_write_chunk_tokens(self.lease_message(&leased), position.file)?);
+        let lease = Some(self.lease_for_writer(leased, file)?);
         let rev = self.applied_rev();
         Ok(Response::new(pb::AddChunkReply { index: index.raw(), lease, rev }))
     }
@@ -327,10 +313,8 @@ impl pb::master_server::Master for MasterService {
         if request.reads {
             note_lookup_by_id("read", position.file);
         } else {
-            self.context.note_write(
-                position.file,
-                format_args!("write chunk {} of {}", request.index, position.file),
-            );
+            let file = position.file;
+            self.context.note_write(file, format_args!("write chunk {} of {file}", request.index));
         }
         let chunk = |view: &ReadView| {
             permissions::check_file(view, position.file, wanted)?;
@@ -357,8 +341,7 @@ impl pb::master_server::Master for MasterService {
             return Ok(Response::new(pb::FindLeaseReply { lease: None, rev: self.applied_rev() }));
         }
         let leased = self.context.parts.leases.unshare_and_lease_chunk(&reign, position, handle, hint).await;
-        let leased = leased.map_err(|error| blame_full_servers(&self.context, error))?;
-        let lease = Some(self.chunks.with_write_chunk_tokens(self.lease_message(&leased), position.file)?);
+        let lease = Some(self.lease_for_writer(leased, position.file)?);
         Ok(Response::new(pb::FindLeaseReply { lease, rev: self.applied_rev() }))
     }
 
@@ -400,11 +383,8 @@ impl pb::master_server::Master for MasterService {
     async fn release_orphans(&self, request: Request<pb::ReleaseOrphansRequest>) -> Answer<pb::RevReply> {
         self.context.require_leadership()?;
         self.files.check_no_orphan_is_locked().await?;
-        let rev = self
-            .context
-            .propose_mutation(request.into_inner().request, Command::ReleaseSkipped {})
-            .await?
-            .rev;
+        let request = request.into_inner().request;
+        let rev = self.context.propose_mutation(request, Command::ReleaseSkipped {}).await?.rev;
         tracing::warn!("an operator let chunkservers delete all orphans");
         Ok(Response::new(pb::RevReply { rev }))
     }
@@ -424,10 +404,8 @@ impl pb::master_server::Master for MasterService {
         let request = request.into_inner();
         let replicas = request.replicas;
         if !(1..=REPLICATION_MAX).contains(&replicas) {
-            return Err(Error::bad_argument(format!(
-                "the number of replicas that writes need must be 1 to {REPLICATION_MAX}"
-            ))
-            .into());
+            let what = format!("the number of replicas that writes need must be 1 to {REPLICATION_MAX}");
+            return Err(Error::bad_argument(what).into());
         }
         let rev =
             self.context.propose_mutation(request.request, Command::SetMinReplicas { replicas }).await?.rev;
@@ -454,11 +432,7 @@ impl pb::master_server::Master for MasterService {
 
     async fn hold_version(&self, request: Request<pb::HoldVersionRequest>) -> Answer<pb::HoldVersionReply> {
         let hold = request.into_inner().hold;
-        crate::service::audit::note_change(if hold {
-            "hold the cluster version"
-        } else {
-            "let the cluster version rise"
-        });
+        note_change(if hold { "hold the cluster version" } else { "let the cluster version rise" });
         let version = self.context.node.hold_version(hold).await?;
         if hold {
             tracing::info!(version, "an operator keeps the cluster version from rising");
@@ -500,20 +474,19 @@ impl MasterService {
         self.context.view().applied().raw()
     }
 
-    fn lease_message(&self, leased: &ClientLease) -> pb::Lease {
-        pb::Lease {
+    fn lease_for_writer(&self, leased: Result<ClientLease>, file: EntryId) -> Result<pb::Lease> {
+        let leased = leased.map_err(|error| blame_full_servers(&self.context, error))?;
+        let describe = |server: &ServerId| self.context.soft.describe_server(*server);
+        let lease = pb::Lease {
             handle: leased.handle.raw(),
             version: leased.version.raw(),
             primary: leased.primary.raw(),
-            replicas: leased
-                .members
-                .iter()
-                .map(|server| self.context.soft.describe_server(*server))
-                .collect(),
+            replicas: leased.members.iter().map(describe).collect(),
             remaining_ms: to_millis(leased.remaining),
             decisions: read::decision_count(&self.context.view(), leased.handle).unwrap_or_default(),
             passes: Vec::new(),
-        }
+        };
+        self.chunks.with_write_chunk_tokens(lease, file)
     }
 }
 
@@ -526,11 +499,8 @@ pub(super) fn place_new_chunk(
     let salt = context.environment.random.bits64();
     let placed = context.soft.with(|cluster, view, now| {
         let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
-        let mut candidates = cluster.nearby_candidates(
-            NewReplicas { members: &[], goal, chunk_bytes, salt },
-            &BTreeSet::new(),
-            now,
-        );
+        let new = NewReplicas { members: &[], goal, chunk_bytes, salt };
+        let mut candidates = cluster.nearby_candidates(new, &BTreeSet::new(), now);
         for server in plan::placement::mark_late_servers(&mut candidates, late, goal as usize) {
             metrics::counter!("gfs_late_server_reports_total", "server" => server.to_string()).increment(1);
         }

@@ -13,12 +13,13 @@ use gfs_state::metadata::extended_attributes::EXTENDED_BYTES_MAX;
 use gfs_state::schema::attributes::to_nanoseconds;
 use gfs_state::schema::command::VERSIONS_LEVEL;
 use gfs_state::schema::file_versions::{Edition, EditionKey, ProtectionChange, VersionRemoval, refusal};
-use gfs_state::{Applied, Command, Entry, Proposal, Rejected};
+use gfs_state::{Applied, Command, Entry, Rejected};
 use tonic::{Request, Response};
 
 use super::FileService;
 use crate::service::audit::note_lookup;
 use crate::service::messages::attributes;
+use crate::service::messages::convert::check_size;
 use crate::service::{Answer, CommittedCommand};
 
 #[gfs_proto::boxed]
@@ -34,12 +35,7 @@ impl pb::versions_server::Versions for FileService {
         let is_counting = read::uncounted_entries(&self.context.view()).map_err(Error::from)?.is_some();
         if is_counting {
             let step = Command::Fill { limit: FILL_ROWS_MAX };
-            self.context
-                .node
-                .propose(Proposal::internal(self.context.node.date().await, step))
-                .await?
-                .1
-                .map_err(Error::from)?;
+            self.context.propose_unchecked(step).await?.1.map_err(Error::from)?;
         }
         let command = Command::SetVersions { at, versioning, lock };
         self.file_reply(self.propose_file_change(request.request, command).await?)
@@ -53,16 +49,9 @@ impl pb::versions_server::Versions for FileService {
         let look = |view: &ReadView| {
             let path = VersionPath::find(view, &at)?;
             match path.version(view, request.version.map(Into::into), &at)? {
-                Version::Old(place, file_version) => {
-                    let file = file_version.file.map(|id| read::entry(view, id)).transpose()?;
-                    describe_file_version(
-                        view,
-                        &place,
-                        &file_version,
-                        file.as_ref(),
-                        names,
-                        EXTENDED_BYTES_MAX,
-                    )
+                Version::Old(place, old) => {
+                    let file = old.file.map(|id| read::entry(view, id)).transpose()?;
+                    describe_file_version(view, &place, &old, file.as_ref(), names, EXTENDED_BYTES_MAX)
                 }
                 Version::Current(file) => {
                     let id = Some(path.id_of_current(view, &file).into());
@@ -87,22 +76,14 @@ impl pb::versions_server::Versions for FileService {
         let selection = parse_selection(&request)?;
         let list = |view: &ReadView| {
             let page = file_version_list::list(view, &at, &selection)?;
-            let files = read::referenced_entries(
-                view,
-                page.file_versions.iter().filter_map(|(_, file_version)| file_version.file),
-            )?;
+            let ids = page.file_versions.iter().filter_map(|(_, file_version)| file_version.file);
+            let files = read::referenced_entries(view, ids)?;
             let mut files = files.iter();
             let describe = |(place, file_version): &(EditionKey, Edition)| {
                 let key = place.key.get(page.base.len()..).unwrap_or_default().to_owned();
                 let file = file_version.file.and_then(|_| files.next());
-                let version = describe_file_version(
-                    view,
-                    place,
-                    file_version,
-                    file,
-                    names,
-                    attributes::PAGED_VALUE_BYTES_MAX,
-                )?;
+                let bytes_max = attributes::PAGED_VALUE_BYTES_MAX;
+                let version = describe_file_version(view, place, file_version, file, names, bytes_max)?;
                 Ok(pb::FileVersion { key, ..version })
             };
             Ok(pb::ListVersionsReply {
@@ -133,15 +114,12 @@ impl pb::versions_server::Versions for FileService {
         let at = attributes::parse_address(request.at.as_ref())?;
         let version =
             request.version.ok_or_else(|| Error::bad_argument("the request lacks the version"))?.into();
+        let for_directories = request.for_directories.into_iter();
         let options = VersionRemoval {
             only_if_old: request.only_if_old,
             only_if_alone: request.only_if_alone,
             bypasses_governance: request.bypasses_governance,
-            for_directories: request
-                .for_directories
-                .into_iter()
-                .map(|one| (one.name, one.value.into()))
-                .collect(),
+            for_directories: for_directories.map(|one| (one.name, one.value.into())).collect(),
         };
         let is_current = VersionPath::find(&self.context.view(), &at).is_ok_and(|path| {
             path.current().is_some_and(|file| [VersionId::Null, VersionId::File(file.id)].contains(&version))
@@ -205,9 +183,8 @@ pub(super) fn removal_reply(CommittedCommand { rev, applied }: CommittedCommand)
 
 fn parse_selection(request: &pb::ListVersionsRequest) -> Result<Selection<'_>> {
     let pb::ListVersionsRequest { prefix, delimiter, after_key, .. } = request;
-    if let Some(text) = [prefix, delimiter].into_iter().find(|text| text.len() > PATH_BYTES_MAX) {
-        let (size, limit) = (text.len() as u64, PATH_BYTES_MAX as u64);
-        return Err(Error::TooLarge { what: "the prefix or the delimiter".to_owned(), size, limit });
+    for text in [prefix, delimiter] {
+        check_size("the prefix or the delimiter", text.len(), PATH_BYTES_MAX)?;
     }
     Ok(Selection {
         prefix,
@@ -231,12 +208,8 @@ fn describe_file_version(
     bytes_max: usize,
 ) -> Result<pb::FileVersion, Rejected> {
     let describe = |file: &Entry| {
-        attributes::describe_with_extended(
-            view,
-            &file_versions::with_limited_mode(view, file.clone())?,
-            names,
-            bytes_max,
-        )
+        let file = file_versions::with_limited_mode(view, file.clone())?;
+        attributes::describe_with_extended(view, &file, names, bytes_max)
     };
     let file = file.map(describe).transpose()?;
     Ok(pb::FileVersion {

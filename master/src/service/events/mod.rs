@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use gfs_proto::id::EntryId;
 use gfs_proto::{Result, fault, pb};
+use gfs_state::Command;
 use gfs_state::events::queues::EVENT_BYTES_MAX;
 use gfs_state::schema::command::EVENTS_LEVEL;
 use gfs_state::schema::events::{Event, EventKind, EventPosition};
-use gfs_state::{Command, Proposal};
 use tonic::{Request, Response};
 
 use crate::service::Answer;
@@ -69,8 +69,7 @@ impl EventService {
     /// The commands of queues have no session, because a repeat changes nothing. So the handlers check the rights.
     async fn propose_for_queue(&self, command: Command) -> Result<()> {
         let _permit = self.context.acquire_call_permit()?;
-        let (index, applied) =
-            self.context.node.propose(Proposal::internal(self.context.node.date().await, command)).await?;
+        let (index, applied) = self.context.propose_unchecked(command).await?;
         crate::service::audit::note_index(index);
         Ok(applied.map(drop)?)
     }

@@ -86,23 +86,16 @@ impl EventService {
                 return Err(Rejected::NotADirectory { path: at.path.clone() });
             }
             permissions::check_list(view, &directory, at)?;
-            Ok((
-                events::queue(view, directory.id, "")?,
-                read::path_of(view, directory.id)?.unwrap_or_default(),
-                directory,
-            ))
+            let queue = events::queue(view, directory.id, "")?;
+            Ok((queue, read::path_of(view, directory.id)?.unwrap_or_default(), directory))
         };
         let ((queue, path, directory), _) = self.context.read_state(None, find).await?;
         check_has_no_volume(&self.context.view(), &directory)?;
         let end = match queue {
             Some(queue) => self.renew_if_due(&queue).await.map(|()| queue.end)?,
             None => {
-                self.propose_for_queue(open_queue_command(
-                    directory.id,
-                    String::new(),
-                    self.calling_token().unwrap_or(0),
-                ))
-                .await?;
+                let opened_by = self.calling_token().unwrap_or(0);
+                self.propose_for_queue(open_queue_command(directory.id, String::new(), opened_by)).await?;
                 let (queue, _) =
                     self.context.read_present_state(|view| events::queue(view, directory.id, ""))?;
                 queue.ok_or(Error::NotFound { what: at.to_string() })?.end
@@ -119,10 +112,8 @@ impl EventService {
         if self.context.node.date().await.since(queue.used_at) < RENEWAL_PERIOD {
             return Ok(());
         }
-        match self
-            .propose_for_queue(open_queue_command(queue.directory, String::new(), queue.opened_by))
-            .await
-        {
+        let command = open_queue_command(queue.directory, String::new(), queue.opened_by);
+        match self.propose_for_queue(command).await {
             // Watchers go on while the masters' disks are full.
             Err(Error::MastersFull { .. }) => Ok(()),
             renewed => renewed,

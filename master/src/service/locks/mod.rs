@@ -15,13 +15,13 @@ use gfs_proto::locks::{Coverage, LOCK_POLL, LockRange, LockTarget};
 use gfs_proto::{Error, Result, pb};
 use gfs_state::lookup::{locks, read};
 use gfs_state::schema::command::LOCKS_LEVEL;
-use gfs_state::{Applied, Command, Proposal};
+use gfs_state::{Applied, Command};
 use tonic::{Request, Response};
 
 use crate::cluster::Reign;
 use crate::service::context::Context;
 use crate::service::messages::convert::unexpected_answer_error;
-use crate::service::{Answer, parse_request_id};
+use crate::service::{Answer, parse_request};
 
 /// The service `Locks`.
 pub(crate) struct LockService {
@@ -37,7 +37,7 @@ impl pb::locks_server::Locks for LockService {
 
     async fn unlock(&self, request: Request<pb::UnlockRequest>) -> Answer<pb::UnlockReply> {
         let request = request.into_inner();
-        let client = parse_request_id(request.request)?.client;
+        let client = parse_request(request.request)?.id.client;
         let parse = |kept: &pb::KeptLocks| {
             Ok((kept.target.unwrap_or_default().into(), Coverage::parse(&kept.ranges)?.iter().collect()))
         };
@@ -123,8 +123,7 @@ impl LockService {
 
     /// Returns the index of a log entry at which the session is over.
     async fn end_holder_session(&self, client: ClientId, cause: &'static str) -> Result<u64> {
-        let proposal = Proposal::internal(self.context.node.date().await, Command::CloseSession { client });
-        let (rev, closed) = self.context.node.propose(proposal).await?;
+        let (rev, closed) = self.context.propose_unchecked(Command::CloseSession { client }).await?;
         if closed.is_ok() {
             tracing::warn!(%client, cause, "ended a session that holds locks");
             metrics::counter!("gfs_lock_holders_ended_total").increment(1);
@@ -149,10 +148,8 @@ impl LockService {
                 view.check()?;
                 latest.replace(marks.changed, found);
             }
-            marks = takes_changes
-                .then(|| latest.changes_since(known))
-                .flatten()
-                .unwrap_or_else(|| latest.whole_list());
+            let changes = takes_changes.then(|| latest.changes_since(known)).flatten();
+            marks = changes.unwrap_or_else(|| latest.whole_list());
         }
         view.check()?;
         Ok((marks.changed > 0).then_some(marks))

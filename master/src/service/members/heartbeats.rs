@@ -12,16 +12,14 @@ use gfs_proto::{Error, Result, fault, pb};
 use gfs_raft::ReadView;
 use gfs_raft::reports::cluster_version::BEFORE_FILES;
 use gfs_state::lookup::{read, volumes};
-use gfs_state::schema::command::SHARED_FILES_LEVEL;
-use gfs_state::schema::command::{GROUPS_LEVEL, WriteReport};
+use gfs_state::schema::command::{GROUPS_LEVEL, SHARED_FILES_LEVEL, WriteReport};
 use gfs_state::{Applied, Command, Point, Rejected, Server};
 use tonic::{Request, Response};
 
 use super::data_directories;
 use super::report_admission::ReportAdmission;
 use crate::access::policy_of;
-use crate::cluster::{Admission, EarlierReports, HeartbeatRefusal, Registration};
-use crate::cluster::{Denials, HeartbeatHead};
+use crate::cluster::{Admission, Denials, EarlierReports, HeartbeatHead, HeartbeatRefusal, Registration};
 use crate::leader::lease_extension_threshold;
 use crate::overview::Meters;
 use crate::overview::traffic_meter::Source;
@@ -466,10 +464,9 @@ impl RegistryService {
             reported: request.reported,
             takes_ranges: request.takes_short_answers,
         };
-        let denied = self
-            .context
-            .soft
-            .with(|cluster, _, now| cluster.record_answer_and_list_denied(server, head, reign.term, now));
+        let soft = &self.context.soft;
+        let denied =
+            soft.with(|cluster, _, now| cluster.record_answer_and_list_denied(server, head, reign.term, now));
         // If the state could not be read, `denied` is not valid.
         self.context.view().check()?;
         let denied = match denied {
@@ -521,12 +518,8 @@ impl RegistryService {
         for failure in request.failures.iter().take(HEARTBEAT_ENTRIES_MAX) {
             let handle = ChunkHandle::from_raw(failure.handle);
             let version = ChunkVersion::from_raw(failure.version);
-            self.context.leader.duties().add_failure_report(
-                server,
-                handle,
-                version,
-                ServerId::from_raw(failure.server),
-            );
+            let failed = ServerId::from_raw(failure.server);
+            self.context.leader.duties().add_failure_report(server, handle, version, failed);
         }
     }
 

@@ -29,15 +29,15 @@ pub(crate) fn check_cluster(ours: ClusterId, theirs: &str) -> Result<()> {
     Err(Error::wrong_cluster(ours, theirs))
 }
 
-pub(crate) fn check_group_size(files: usize) -> Result<()> {
-    if files > GROUP_MAX {
-        return Err(Error::TooLarge {
-            what: "a group of files".into(),
-            size: files as u64,
-            limit: GROUP_MAX as u64,
-        });
+pub(crate) fn check_size(what: &str, size: usize, limit: usize) -> Result<()> {
+    if size > limit {
+        return Err(Error::TooLarge { what: what.into(), size: size as u64, limit: limit as u64 });
     }
     Ok(())
+}
+
+pub(crate) fn check_group_size(files: usize) -> Result<()> {
+    check_size("a group of files", files, GROUP_MAX)
 }
 
 /// The trace of one part of a group. Older clients send none.
@@ -83,12 +83,7 @@ pub(crate) fn trash_reply(
         removal_began: found.more.removal.map_or(0, |(_, began)| began),
         link_to: found.more.link_to.unwrap_or_default().raw(),
         version_order: found.more.former_version.map_or(0, |version| version.order),
-        hidden_until_ms: found
-            .more
-            .former_version
-            .and_then(|version| version.hidden_until)
-            .unwrap_or_default()
-            .raw(),
+        hidden_until_ms: found.more.former_version.and_then(|it| it.hidden_until).unwrap_or_default().raw(),
     });
     let next = page.next.map(|(date, id)| pb::TrashCursor { collect_ms: date.raw(), id: id.raw() });
     pb::ListTrashReply { entries: entries.collect(), next, ..Default::default() }
@@ -108,30 +103,20 @@ pub(crate) fn unexpected_answer_error(applied: &Applied) -> Error {
 }
 
 pub(crate) fn parse_report(request: &pb::ReportRequest) -> Result<Report> {
-    let size = request.replicas.len().max(request.removed.len());
-    if size > REPORT_MAX {
-        return Err(Error::TooLarge {
-            what: "the report".into(),
-            size: size as u64,
-            limit: REPORT_MAX as u64,
-        });
-    }
+    check_size("the report", request.replicas.len().max(request.removed.len()), REPORT_MAX)?;
     let parse_replica =
         |replica: &pb::ReplicaReport| (ChunkHandle::from_raw(replica.handle), ReportedReplica::from(replica));
     let parse_bad_blocks = |replica: &pb::ReplicaReport| {
         Some((ChunkHandle::from_raw(replica.handle), replica.bad_blocks.as_ref()?.into()))
     };
+    let parse_footprint = |it: &pb::ReplicaReport| Some((ChunkHandle::from_raw(it.handle), it.footprint?));
     Ok(Report {
         epoch: Epoch::from_raw(request.epoch),
         sequence: request.sequence,
         full: request.full.then_some(ReportPart { first: request.first, last: request.last }),
         replicas: request.replicas.iter().map(parse_replica).collect(),
         bad_blocks: request.replicas.iter().filter_map(parse_bad_blocks).collect(),
-        footprints: request
-            .replicas
-            .iter()
-            .filter_map(|it| Some((ChunkHandle::from_raw(it.handle), it.footprint?)))
-            .collect(),
+        footprints: request.replicas.iter().filter_map(parse_footprint).collect(),
         removed: request.removed.iter().copied().map(ChunkHandle::from_raw).collect(),
         catches_up: request.catches_up,
     })

@@ -163,11 +163,8 @@ impl SharingService {
     }
 
     async fn find_callers_link(&self, secret: Fingerprint) -> Result<ShareLink> {
-        self.context
-            .read_state(None, |view| share_links::find(view, secret))
-            .await?
-            .0
-            .ok_or_else(link_is_gone)
+        let (link, _) = self.context.read_state(None, |view| share_links::find(view, secret)).await?;
+        link.ok_or_else(link_is_gone)
     }
 
     async fn check_link_works(

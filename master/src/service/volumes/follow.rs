@@ -89,10 +89,9 @@ impl VolumeService {
     fn end_plain_connections_before(&self, settings: &SharedSettings) -> Result<()> {
         let policy = self.context.access.gate.policy();
         let may_be_plain = policy.is_temporary && policy.authorities.len() == 1;
-        let has_lasting_key = settings
-            .access
-            .as_ref()
-            .is_some_and(|access| !access.is_temporary() || access.authorities.len() > 1);
+        let access = settings.access.as_ref();
+        let has_lasting_key =
+            access.is_some_and(|access| !access.is_temporary() || access.authorities.len() > 1);
         if may_be_plain && has_lasting_key && !self.context.access.gate.note_masters_certified() {
             return Err(busy_error("the volume", "its masters are changing to TLS"));
         }
@@ -124,10 +123,8 @@ impl VolumeService {
             state: if own.is_retired { VolumeState::Removed } else { VolumeState::Serving },
             serial: 0,
         };
-        Ok(pb::DescribeVolumeReply {
-            volume: Some((&volume).into()),
-            root_cluster: own.root_cluster.to_string(),
-        })
+        let root_cluster = own.root_cluster.to_string();
+        Ok(pb::DescribeVolumeReply { volume: Some((&volume).into()), root_cluster })
     }
 
     pub(super) async fn retire_own_volume(&self) -> Result<u64> {

@@ -167,21 +167,12 @@ impl VolumeService {
         note_change(format_args!("attach the volume {path}"));
         let mut masters = request.masters;
         if masters.is_empty() {
-            let listed = list
-                .volumes
-                .iter()
-                .rev()
-                .map(|row| self.volumes.successor_of(row).unwrap_or_else(|| row.into()));
-            let known = self.volumes.unlisted_volumes()?.into_iter().chain(listed);
-            masters = known
-                .into_iter()
-                .find(|volume| volume.path == path)
-                .map(|volume| volume.masters)
-                .ok_or_else(|| {
-                    Error::bad_argument(format!(
-                        "no chunkserver knows a volume {path}: give its masters with --at"
-                    ))
-                })?;
+            let latest = |row| self.volumes.successor_of(row).unwrap_or_else(|| row.into());
+            let listed = list.volumes.iter().rev().map(latest);
+            let mut known = self.volumes.unlisted_volumes()?.into_iter().chain(listed);
+            let unknown = || format!("no chunkserver knows a volume {path}: give its masters with --at");
+            let found = known.find(|volume| volume.path == path);
+            masters = found.ok_or_else(|| Error::bad_argument(unknown()))?.masters;
         }
         let (found, root) = self.describe_volume_at(&masters).await.map_err(|error| {
             if error.retry() == Retry::Never { error } else { unavailable_error(&path, &error) }
@@ -209,15 +200,8 @@ impl VolumeService {
         // The next update brings the ids of the masters.
         let masters = found.masters.into_iter().map(|address| (MasterId::default(), address)).collect();
         let state = VolumeState::Serving;
-        self.commit_volume(VolumeRow {
-            group: found.group,
-            path,
-            cluster: found.cluster,
-            state,
-            masters,
-            serial: 0,
-        })
-        .await
+        let (group, cluster) = (found.group, found.cluster);
+        self.commit_volume(VolumeRow { group, path, cluster, state, masters, serial: 0 }).await
     }
 
     pub(super) async fn remove_volume(&self, request: pb::RemoveVolumeRequest) -> Result<u64> {
@@ -225,11 +209,8 @@ impl VolumeService {
         let Some(row) = Group::from_number(request.volume).and_then(|group| list.find(group)) else {
             return self.give_up_unlisted_volume(request).await;
         };
-        note_change(format_args!(
-            "remove the volume {}{}",
-            row.path,
-            if request.lost { " as lost" } else { "" }
-        ));
+        let how = if request.lost { " as lost" } else { "" };
+        note_change(format_args!("remove the volume {}{how}", row.path));
         let state = match (row.state, request.lost) {
             (VolumeState::Removed | VolumeState::Lost, _) | (VolumeState::Leaving, true) => {
                 return Ok(self.context.node.applied_index().raw());
@@ -251,11 +232,8 @@ impl VolumeService {
 
     /// Such a volume has no stub, and gets no updates. So nothing has to wait.
     async fn give_up_unlisted_volume(&self, request: pb::RemoveVolumeRequest) -> Result<u64> {
-        let unlisted = self
-            .volumes
-            .unlisted_volumes()?
-            .into_iter()
-            .find(|volume| volume.group.number() == request.volume);
+        let mut unlisted = self.volumes.unlisted_volumes()?.into_iter();
+        let unlisted = unlisted.find(|volume| volume.group.number() == request.volume);
         let volume = unlisted.filter(|_| request.lost);
         let Volume { group, path, cluster, masters, .. } =
             volume.ok_or_else(|| Error::NotFound { what: format!("volume {}", request.volume) })?;

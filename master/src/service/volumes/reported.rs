@@ -84,6 +84,7 @@ impl VolumeUpdater {
                 && now.since(*at) < SHOWN_FOR
                 && !list.volumes.iter().any(|row| row.cluster == volume.cluster)
         };
-        Ok(self.reported.lock().0.values().filter(is_unlisted).map(|(volume, _)| volume.clone()).collect())
+        let reported = self.reported.lock();
+        Ok(reported.0.values().filter(is_unlisted).map(|(volume, _)| volume.clone()).collect())
     }
 }

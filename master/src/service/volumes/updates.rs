@@ -288,11 +288,8 @@ impl VolumeUpdater {
 
     async fn send_contact(&self, row: &VolumeRow, rows: &SharedRows) -> Result<pb::UpdateVolumeReply> {
         let may_serve = row.state == VolumeState::Serving;
-        let news = RootNews::Contact {
-            root_masters: self.context.master_addresses(),
-            hashes: rows.hashes,
-            may_serve,
-        };
+        let root_masters = self.context.master_addresses();
+        let news = RootNews::Contact { root_masters, hashes: rows.hashes, may_serve };
         let mut reply = self.send_news(row, rows, &news).await?;
         let now = self.context.moment();
         if let Some(overview) = reply.overview.take() {
@@ -343,12 +340,9 @@ impl VolumeUpdater {
     async fn raise_serial_above(&self, serial: u64, rows: &SharedRows) -> Result<()> {
         let Some(settings) = self.context.access.settings()? else { return Ok(()) };
         if settings.serial.raw() < serial && serial < rows.position.index {
+            let authority = settings.authorities.first().cloned();
             let change = AccessChange::Prepare {
-                authority: settings
-                    .authorities
-                    .first()
-                    .cloned()
-                    .ok_or_else(|| Error::internal("the cluster has no CA"))?,
+                authority: authority.ok_or_else(|| Error::internal("the cluster has no CA"))?,
                 pass_root: settings.pass_root.clone(),
                 is_closed: settings.is_closed,
                 servers: Vec::new(),
