@@ -20,6 +20,7 @@ const SHOWN_TO_PROGRAMS: &[&str] = &[
     "DoorOverview",
     "VolumeOverview",
     "BackgroundTask",
+    "ServerTasks",
     "TrafficPoint",
     "TrafficCurve",
     "TrailNote",

@@ -29,6 +29,9 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the server waits for the lock of a chunk whose disk has failed.
 const LOST_TIMEOUT: Duration = Duration::from_millis(10);
 
+/// One heartbeat in this many lists the background tasks.
+const TASKS_EVERY: u64 = 10;
+
 /// A chunk whose last mutation is not known to be committed.
 #[derive(Clone, Debug)]
 pub(crate) struct ChunkWithUnknownCommit {
@@ -233,6 +236,7 @@ impl Chunkserver {
             omits_disks: false,
             takes_short_answers: true,
             knows_shards: true,
+            tasks: if is_root && sequence % TASKS_EVERY == 1 { self.shared.tasks.list() } else { Vec::new() },
         })
     }
 

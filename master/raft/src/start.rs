@@ -316,14 +316,16 @@ async fn start_raft(
         Arc::downgrade(&state),
         task("compared", "frees compared states"),
     ));
+    let (log, limit, shorten) =
+        (log_shared.clone(), config.log_bytes_max, task("shorten", "shortens the log"));
     tokio::spawn(tasks::limit_log_size(
         raft.clone(),
-        log_shared.clone(),
+        log,
         network.clone(),
         room.clone(),
         catch_up,
-        config.log_bytes_max,
-        task("shorten", "shortens the log"),
+        limit,
+        shorten,
     ));
     tokio::spawn(disk_space::watch_own_disk(Arc::new(disk), task("room", "measures the free disk space")));
     let watch = DiskWatch {

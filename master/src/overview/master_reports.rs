@@ -36,11 +36,11 @@ impl MasterReports {
     }
 
     pub(crate) fn report_of(&self, master: u64) -> Option<MasterReport> {
-        self.reports.get(&master).map(|(_, report)| *report)
+        self.reports.get(&master).map(|(_, report)| report.clone())
     }
 
     pub(crate) fn all(&self) -> Vec<MasterReport> {
-        self.reports.values().map(|(_, report)| *report).collect()
+        self.reports.values().map(|(_, report)| report.clone()).collect()
     }
 
     /// Notes this master's log index, and drops what is too old.

@@ -10,6 +10,7 @@ pub(crate) mod expiry_scan;
 pub(crate) mod full_quotas;
 pub(crate) mod health_check_history;
 pub(crate) mod master_reports;
+pub(crate) mod reported_tasks;
 pub(crate) mod traffic_meter;
 
 use std::collections::BTreeMap;
@@ -54,6 +55,7 @@ pub(crate) fn standby_freshness(view: &dyn View) -> Result<Option<standby::Fresh
 pub(crate) struct Meters {
     pub(crate) traffic: Mutex<traffic_meter::TrafficMeter>,
     pub(crate) crashes: Mutex<crashes::CrashCounts>,
+    pub(crate) tasks: Mutex<reported_tasks::ReportedTasks>,
 }
 
 #[derive(Default)]

@@ -184,7 +184,7 @@ impl ChunkAccess {
     pub(super) fn locate_chunk(&self, index: ChunkIndex, chunk: &Chunk) -> pb::ChunkLocation {
         let salt = self.context.environment.random.bits64();
         let mut alive: Vec<(bool, u64, ServerId)> = self.context.soft.with(|cluster, _, now| {
-            let alive = chunk.members.iter().copied().filter(|server| cluster.is_alive(*server, now));
+            let alive = chunk.members.iter().copied().filter(|server| cluster.servers.is_alive(*server, now));
             let hash = |server: ServerId| plan::tie_break_hash(salt, server.raw());
             alive.map(|server| (cluster.is_slow_or_draining(server), hash(server), server)).collect()
         });

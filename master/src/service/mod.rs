@@ -38,7 +38,7 @@ use gfs_proto::net::{Listener, WINDOW_BYTES};
 use gfs_proto::path::PATH_BYTES_MAX;
 use gfs_proto::process::ProcessService;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
-use gfs_proto::task::every;
+
 use gfs_proto::trace::SpanStore;
 use gfs_proto::{Environment, Error, Result, pb};
 use gfs_raft::Node;
@@ -163,11 +163,14 @@ impl Service {
 
     /// Does the background work of the parts until `stop`.
     pub(crate) async fn run(&self, stop: CancellationToken) {
+        let task = |name, purpose| self.context.node.tasks().task(name, purpose, &stop);
         tokio::join!(
-            every("refresh", REFRESH_PERIOD, stop.clone(), || self.context.refresh_state()),
+            task("refresh", "checks that this master's state is current")
+                .every(REFRESH_PERIOD, || self.context.refresh_state()),
             self.overview.keep_overview(stop.clone()),
             self.updater.keep_volumes_updated(stop.clone()),
-            every("access", ACCESS_PERIOD, stop.clone(), || self.access.tick_access()),
+            task("access", "applies changed access settings")
+                .every(ACCESS_PERIOD, || self.access.tick_access()),
         );
     }
 

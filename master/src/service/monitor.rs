@@ -53,7 +53,7 @@ impl Monitored for Monitor {
                 gauge!("gfs_master_free_bytes").set(gauge_value(free));
             }
             let (reporting, snapshot) = self.context.soft.with(|cluster, view, now| {
-                (cluster.count_reporting_servers(now), read::running_snapshot(view))
+                (cluster.servers.count_reporting_servers(now), read::running_snapshot(view))
             });
             gauge!("gfs_master_reporting_chunkservers").set(gauge_value(reporting as u64));
             gauge!("gfs_snapshot_copied_rows")

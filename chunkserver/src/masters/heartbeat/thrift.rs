@@ -55,6 +55,7 @@ impl Thrift {
     /// Leaves the disks out if possible. Call [`Self::note_answer`] afterwards.
     pub(super) fn shorten(&mut self, request: &mut pb::HeartbeatRequest) {
         let now: Vec<_> = request.disks.iter().map(condition).collect();
+        request.tasks.retain(|task| !self.is_wanted || task.failures_in_a_row > 0);
         self.without_disks += 1;
         request.omits_disks =
             std::mem::take(&mut self.is_wanted) && self.without_disks < DISKS_EVERY && now == self.known;

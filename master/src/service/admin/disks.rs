@@ -152,7 +152,7 @@ fn shows_effect(action: DiskAction, directories: &[String], before: &ServerDisks
 pub(crate) fn disks_of(context: &Context, server: ServerId) -> ServerDisks {
     context.soft.with(|cluster, _, now| {
         let reports = cluster.server(server).into_iter().flat_map(|known| known.space.disks.clone());
-        ServerDisks::new(server, cluster.is_alive(server, now), reports.map(Disk::from).collect())
+        ServerDisks::new(server, cluster.servers.is_alive(server, now), reports.map(Disk::from).collect())
     })
 }
 

@@ -10,7 +10,7 @@ use gfs_proto::access::Mode;
 use gfs_proto::id::{MasterId, ServerId};
 use gfs_proto::leader::Master;
 use gfs_proto::overview::{ClusterOverview, Color, Finding, FindingChange, Light, TrafficCurve};
-use gfs_proto::task::every;
+use gfs_proto::tasks::FAILING_AFTER;
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::trace::{self, Place};
 use gfs_proto::{Error, Result, pb};
@@ -21,7 +21,7 @@ use tonic::{Request, Response};
 
 use super::AdminService;
 use super::checks::check_status;
-use crate::leader::FAILING_AFTER;
+
 use crate::overview::crashes::{self, Crashes};
 use crate::overview::health_check_history::{FILE_NAME, HealthCheckHistory};
 use crate::overview::traffic_meter::Source;
@@ -225,6 +225,9 @@ impl OverviewService {
         let stored = events::totals(&self.context.view())?.unwrap_or_default();
         facts.checks = check_status(&self.context)?;
         self.add_facts_of_interfaces(&mut overview, &mut facts);
+        let of_gateways =
+            facts.doors.iter().map(|door| (format!("{} {}", door.kind, door.name), door.tasks.clone()));
+        overview.server_tasks = self.meters.tasks.lock().list(of_gateways, now);
         self.add_facts_of_volumes(&mut facts, now)?;
         if facts.served_volume.is_none() {
             facts.expiry = self.state.expiry.lock().advance(&self.context.view(), date)?;
@@ -253,7 +256,7 @@ impl OverviewService {
         self.context.soft.with(|cluster, view, now| {
             let is_known = overview.chunks_unreadable.is_some() && {
                 let first_count = *self.state.first_count.get_or_init(|| now);
-                silent > 0 || !cluster.has_doubtful_chunks(first_count, now)
+                silent > 0 || !cluster.counted.has_doubtful_chunks(first_count, now)
             };
             facts.chunks = is_known.then(|| cluster.chunk_faults(silent, view, now));
             facts.failing_deletions =
@@ -276,6 +279,7 @@ impl OverviewService {
         let overdue = reports.overdue_index(now);
         for master in &status.masters {
             let report = reports.report_of(master.id);
+            let report = report.as_ref();
             let has_in_log =
                 master.lag.map(|lag| self.context.node.applied_index().raw().saturating_sub(lag));
             // The lag counts entries that the leader has not applied yet, so it errs only upwards by a few.
@@ -342,10 +346,17 @@ impl OverviewService {
         overview
     }
 
-    fn record_master_report(&self, report: pb::MasterReport) {
+    fn record_master_report(&self, mut report: pb::MasterReport) {
         let (id, now) = (MasterId::from_raw(report.master), self.context.moment());
         if self.context.node.membership().iter().any(|member| member.id == id) {
             self.meters.traffic.lock().record(Source::Master(id), report.totals.unwrap_or_default(), now);
+            if !report.tasks.is_empty() {
+                self.meters.tasks.lock().record(
+                    format!("master {}", id.name()),
+                    std::mem::take(&mut report.tasks),
+                    now,
+                );
+            }
             self.state.reports.lock().record(report, now);
         }
     }
@@ -369,7 +380,12 @@ impl OverviewService {
             let written = self.context.environment.workers.run(move || unsaved.write(&path)).await?;
             written.inspect_err(|_| self.state.history.lock().mark_file_damaged()).map_err(Error::unavailable)
         };
-        every("overview", PERIOD, stop.clone(), tick).await;
+        self.context
+            .node
+            .tasks()
+            .task("overview", "keeps the health checks up to date", &stop)
+            .every(PERIOD, tick)
+            .await;
         if self.context.node.until_failed().now_or_never().is_none() {
             self.mark_stopped().await;
         }
@@ -403,8 +419,9 @@ impl OverviewService {
         let totals = Some(self.state.own_traffic.totals());
         let crashes = self.meters.crashes.lock().own.count(self.context.wall());
         let master = self.context.node.id().raw();
-        let own = pb::MasterReport { master, totals, applied, audit_lines_lost, crashes };
-        self.record_master_report(own);
+        let tasks = self.context.node.tasks().list();
+        let own = pb::MasterReport { master, totals, applied, audit_lines_lost, crashes, tasks };
+        self.record_master_report(own.clone());
         self.meters.traffic.lock().sample(now, self.context.wall());
         let outcome = match self.context.require_leadership() {
             Ok(_) => self.measure_as_leader().await.map(drop),
@@ -423,7 +440,8 @@ impl OverviewService {
     }
 
     async fn exchange_with_leader(&self, own: pb::MasterReport) -> Result<()> {
-        let ask = |master: Master| async move { master.insight().exchange(own).await };
+        let own = &own;
+        let ask = |master: Master| async move { master.insight().exchange(own.clone()).await };
         let mut reply = match self.context.node.ask_leader(ask).await {
             // An older leader has no health checks, but it is there.
             Err(Error::Internal { .. }) => pb::ExchangeReply::default(),

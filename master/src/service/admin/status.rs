@@ -50,8 +50,9 @@ impl AdminService {
         }
         let counted = counted && self.context.soft.has_all_reports()?;
         let soft = &self.context.soft;
-        let (below, without) =
-            soft.with(|cluster, _, _| (cluster.weak_chunks().len(), cluster.unreadable_chunks().len()));
+        let (below, without) = soft.with(|cluster, _, _| {
+            (cluster.counted.weak_chunks().len(), cluster.counted.unreadable_chunks().len())
+        });
         Ok(pb::ClusterStatusReply {
             cluster: self.context.node.cluster().to_string(),
             term: leadership.term.raw(),
@@ -205,7 +206,9 @@ impl AdminService {
         let found = |view: &ReadView| read_chunk_page(view, file, first, count);
         let ((chunk_count, chunks), rev) = self.context.read_state(None, found).await?;
         let is_misplaced = |(_, chunk): &&(ChunkIndex, Chunk)| {
-            self.context.soft.with(|cluster, _, _| cluster.misplaced_chunks().contains_key(&chunk.handle))
+            self.context
+                .soft
+                .with(|cluster, _, _| cluster.misplaced.misplaced_chunks().contains_key(&chunk.handle))
         };
         let misplaced = |(index, chunk): &(ChunkIndex, Chunk)| pb::MisplacedChunk {
             index: index.raw(),
@@ -226,10 +229,11 @@ impl AdminService {
         let reign = self.context.require_leadership()?;
         let id = ServerId::from_raw(request.server);
         let row = self.require_server(id).await?;
-        let check_is_away = || match self.context.soft.with(|cluster, _, now| cluster.is_alive(id, now)) {
-            true => Err(Error::bad_argument(format!("{id} is alive: stop it first"))),
-            false => Ok(()),
-        };
+        let check_is_away =
+            || match self.context.soft.with(|cluster, _, now| cluster.servers.is_alive(id, now)) {
+                true => Err(Error::bad_argument(format!("{id} is alive: stop it first"))),
+                false => Ok(()),
+            };
         check_is_away()?;
         if !request.give_up {
             self.check_has_no_last_replica(id).await?;
@@ -253,7 +257,7 @@ impl AdminService {
         }
         let unreadable_from = |from: ChunkHandle| -> Vec<ChunkHandle> {
             self.context.soft.with(|cluster, _, _| {
-                let unreadable = cluster.unreadable_chunks().iter_from(from);
+                let unreadable = cluster.counted.unreadable_chunks().iter_from(from);
                 unreadable.take(SEARCH_PAGE).map(|(handle, ())| handle).collect()
             })
         };

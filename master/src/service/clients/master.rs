@@ -509,7 +509,7 @@ pub(super) fn place_new_chunk(
         let members = plan::placement::pick_for_new_chunk(&candidates, wanted, salt);
         match members.first().copied() {
             Some(primary) if members.len() >= enough as usize => {
-                cluster.count_placements(&members);
+                cluster.servers.count_placements(&members);
                 Ok((members, primary))
             }
             Some(_) | None => {
@@ -527,7 +527,11 @@ fn blame_full_servers(context: &Context, error: Error) -> Error {
     let full = context.soft.with(|cluster, view, now| {
         let chunk_bytes = read::settings(view).ok()?.chunk_bytes.raw();
         if let Error::NoReplica { handle } = error {
-            return cluster.full_member_to_blame(&read::chunk(view, handle).ok()?.members, chunk_bytes, now);
+            return cluster.servers.full_member_to_blame(
+                &read::chunk(view, handle).ok()?.members,
+                chunk_bytes,
+                now,
+            );
         }
         let Error::NotEnoughServers { wanted, alive } = error else { return None };
         let mut rows = if is_starting { read::servers(view).ok()? } else { Vec::new() };

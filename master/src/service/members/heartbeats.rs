@@ -67,7 +67,13 @@ impl pb::registry_server::Registry for RegistryService {
             let (term, date) = (self.current_term(), self.context.wall());
             // Check again: another process with the same identity may have registered since the first check.
             let admission = self.context.soft.with(|cluster, _, now| {
-                let admission = cluster.admit_process(server, boot, &registration.address, now);
+                let admission = cluster.processes.admit_process(
+                    &cluster.servers,
+                    server,
+                    boot,
+                    &registration.address,
+                    now,
+                );
                 if admission == Admission::Admitted {
                     let answered = cluster.server(server).and_then(|known| known.answered);
                     let knew_leader = answered.is_some_and(|(answered_in, _)| answered_in.raw() == term);
@@ -153,6 +159,13 @@ impl pb::registry_server::Registry for RegistryService {
             }
             (known, cluster.is_crowded(), cluster.is_very_crowded())
         });
+        if known && !request.tasks.is_empty() {
+            self.meters.tasks.lock().record(
+                format!("chunkserver {server}"),
+                request.tasks.clone(),
+                self.context.moment(),
+            );
+        }
         if let Some(totals) = request.traffic.filter(|_| known) {
             self.meters.traffic.lock().record(Source::Chunkserver(server), totals, self.context.moment());
         }
@@ -186,7 +199,9 @@ impl pb::registry_server::Registry for RegistryService {
         let epoch = Epoch::from_raw(request.epoch);
         self.check_caller_is_server(server)?;
         crate::service::audit::note_change(format_args!("{server} stops"));
-        if self.context.soft.with(|cluster, _, _| cluster.mark_left(server, epoch)) && !request.crashed {
+        if self.context.soft.with(|cluster, _, _| cluster.servers.mark_left(server, epoch))
+            && !request.crashed
+        {
             self.meters.crashes.lock().note_clean_stop(server);
         }
         tracing::info!(%server, "a chunkserver is stopping or has ended");
@@ -381,7 +396,8 @@ impl RegistryService {
         for (other, known, _) in &former {
             // Guard moved_while_used: a copy lacks the mutations that the original takes later.
             if let Some(path) = reported.find_used_by(known)
-                && (!had_time || self.context.soft.with(|cluster, _, now| cluster.is_alive(*other, now)))
+                && (!had_time
+                    || self.context.soft.with(|cluster, _, now| cluster.servers.is_alive(*other, now)))
             {
                 return Err(Error::unavailable(format!(
                     "{other} may still run with {path}, or with the directory of which it is a copy: waiting until \
@@ -409,7 +425,7 @@ impl RegistryService {
             return Ok(true);
         }
         let known = read::server_directories(&view, server)?;
-        let boot = self.context.soft.with(|cluster, _, _| cluster.registered_boot_id(server));
+        let boot = self.context.soft.with(|cluster, _, _| cluster.processes.registered_boot_id(server));
         Ok(boot.is_none_or(|boot| known.is_some_and(|known| known.boot == boot)))
     }
 
@@ -465,8 +481,9 @@ impl RegistryService {
             takes_ranges: request.takes_short_answers,
         };
         let soft = &self.context.soft;
-        let denied =
-            soft.with(|cluster, _, now| cluster.record_answer_and_list_denied(server, head, reign.term, now));
+        let denied = soft.with(|cluster, _, now| {
+            cluster.servers.record_answer_and_list_denied(server, head, reign.term, now)
+        });
         // If the state could not be read, `denied` is not valid.
         self.context.view().check()?;
         let denied = match denied {

@@ -17,9 +17,9 @@ impl RegistryService {
         let coded = chunk.coded().filter(|coded| coded.description.bytes() == request.description_hash[..]);
         let coded = coded.filter(|_| chunk.members.contains(&caller)).ok_or(Error::NoSuchChunk { handle })?;
         let mut holders = coded.shards.clone();
-        self.context
-            .soft
-            .with(|cluster, _, now| holders.sort_by_key(|(_, server)| !cluster.is_alive(*server, now)));
+        self.context.soft.with(|cluster, _, now| {
+            holders.sort_by_key(|(_, server)| !cluster.servers.is_alive(*server, now))
+        });
         let servers = self.context.soft.describe_servers(holders.iter().map(|(_, server)| *server));
         let mut shards = Vec::new();
         for ((index, _), server) in holders.into_iter().zip(servers) {

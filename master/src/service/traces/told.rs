@@ -60,6 +60,7 @@ impl Told {
             return Err(Error::bad_argument("only a gateway or a mount can report"));
         }
         [&mut report.name, &mut report.release].into_iter().for_each(make_harmless);
+        crate::overview::reported_tasks::limit_tasks(&mut report.tasks);
         report.drives.truncate(DRIVES_MAX);
         for drive in &mut report.drives {
             drive.addresses.truncate(2);

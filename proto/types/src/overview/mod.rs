@@ -12,7 +12,7 @@ use crate::time::UnixMs;
 
 pub use crate::pb::{
     BackgroundTask, ChunkserverOverview, ClusterOverview, Color, DoorOverview, Finding, FindingChange,
-    MasterOverview, TrafficCurve, TrafficPoint,
+    MasterOverview, ServerTasks, TrafficCurve, TrafficPoint,
 };
 pub use health_checks::Light;
 
