@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Arg, Args};
 
+use crate::args::layers::settings;
 use crate::values::units::{parse_duration, parse_timeout};
 
 /// Flags before the command. A flag after the command wins over the same flag here.
@@ -38,28 +39,30 @@ fn with_variable(flag: Arg) -> Arg {
     }
 }
 
-/// The settings of every user command.
-#[derive(Args, Debug, Default)]
-pub(crate) struct ClientSettings {
-    /// Addresses of masters or shadows, host:port; any of them finds the leader [env: GFS_MASTERS]
-    #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
-    pub(crate) masters: Vec<String>,
-    /// TOML file with settings, which are named like the flags [env: GFS_CONFIG]
-    #[arg(long, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
-    /// Print JSON instead of text
-    #[arg(long)]
-    pub(crate) json: bool,
-    /// Give up after this long without progress [default: 30s]
-    #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
-    pub(crate) timeout: Option<Duration>,
-    /// Which masters answer commands that only read: leader, or shadow[:MAX_AGE] for any master or shadow
-    /// whose state is at most MAX_AGE old [default: leader]
-    #[arg(long, value_name = "WHO", value_parser = parse_read_from)]
-    pub(crate) read_from: Option<ReadFrom>,
-    /// File with the token for a secured cluster [default: ~/.config/gfs/token, /etc/gfs/token] [env: GFS_TOKEN_FILE]
-    #[arg(long, value_name = "FILE")]
-    pub(crate) token_file: Option<PathBuf>,
+settings! {
+    /// The settings of every user command.
+    #[derive(Args, Clone, Debug, Default)]
+    pub(crate) struct ClientSettings {
+        /// Addresses of masters or shadows, host:port; any of them finds the leader [env: GFS_MASTERS]
+        #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
+        pub(crate) masters: Vec<String>,
+        /// TOML file with settings, which are named like the flags [env: GFS_CONFIG]
+        #[arg(long, value_name = "FILE")]
+        pub(crate) config: Option<PathBuf>,
+        /// Print JSON instead of text
+        #[arg(long)]
+        pub(crate) json: bool,
+        /// Give up after this long without progress [default: 30s]
+        #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
+        pub(crate) timeout: Option<Duration>,
+        /// Which masters answer commands that only read: leader, or shadow[:MAX_AGE] for any master or shadow
+        /// whose state is at most MAX_AGE old [default: leader]
+        #[arg(long, value_name = "WHO", value_parser = parse_read_from)]
+        pub(crate) read_from: Option<ReadFrom>,
+        /// File with the token for a secured cluster [default: ~/.config/gfs/token, /etc/gfs/token] [env: GFS_TOKEN_FILE]
+        #[arg(long, value_name = "FILE")]
+        pub(crate) token_file: Option<PathBuf>,
+    }
 }
 
 /// Maximum age of answers with `--read-from shadow`, if no age is given.
@@ -73,7 +76,7 @@ pub(crate) struct ReadFrom {
 }
 
 /// Reads `leader`, `shadow` or `shadow:30s`.
-pub(crate) fn parse_read_from(text: &str) -> Result<ReadFrom, String> {
+fn parse_read_from(text: &str) -> Result<ReadFrom, String> {
     let text = text.trim().to_ascii_lowercase();
     let max_age = match text.split_once(':') {
         None if text == "leader" => Duration::ZERO,

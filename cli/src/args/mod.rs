@@ -15,6 +15,7 @@ mod foreign_syntax;
 mod hadoop;
 mod help_groups;
 mod keys;
+mod layers;
 mod listing;
 mod locks;
 #[cfg(test)]
@@ -54,14 +55,13 @@ pub(crate) use cluster::masters::{
     MasterCommand, MasterCreate, MasterList, MasterPromote, MasterRecover, MasterRemove, MasterTransferLeader,
 };
 pub(crate) use cluster::status_and_set::{Cluster, ClusterCompare, ClusterSet, ClusterStatus};
-pub(crate) use common_flags::{
-    ClientSettings, LogFormat, ReadFrom, TopSettings, parse_log_format, parse_read_from,
-};
+pub(crate) use common_flags::{ClientSettings, LogFormat, ReadFrom, TopSettings, parse_log_format};
 pub(crate) use diagnose::{Bundle, Calls, DebugCommand, Explain, Log};
 pub(crate) use events::{Watch, Webhook, WebhookAdd, WebhookList, WebhookRemove, WebhookSkip};
 pub(crate) use foreign_syntax::normalize_arguments;
 pub(crate) use hadoop::{Hadoop, HadoopConfig};
 pub(crate) use keys::{Key, KeyChange, KeyCreate, KeyList, KeyRemove, KeyRenew, KeyRights, KeySecret};
+pub(crate) use layers::Layer;
 pub(crate) use listing::{Du, EntryType, Find, Ls, Stat};
 pub(crate) use locks::{Lock, Locks};
 pub(crate) use namespace::{Ln, Mkdir, Mv, Rm, Snapshot};

@@ -1,117 +1,65 @@
 //! The settings of `gfs master`.
 
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 
 use anyhow::Result;
 use gfs_master::{MasterConfig, Start, VolumeStart, identity};
-use gfs_proto::access::InvitationSource;
 use gfs_proto::path::FilePath;
 use gfs_proto::size::ChunkBytes;
 
 use super::{invitation, parse_listen_and_advertise, read_server_settings};
-use crate::args;
-use crate::config::toml_file::{ProgramKind, SettingsFile};
+use crate::args::{self, Layer};
+use crate::config::toml_file::ProgramKind;
 use crate::exit::usage_error;
-use crate::values::units::{
-    parse_bytes, parse_call_log_size, parse_number, parse_switch, parse_unambiguous_duration,
-    suggest_binary_size,
-};
+use crate::values::units::{parse_bytes, suggest_binary_size};
 use crate::values::{address, local_path};
-
-pub(super) struct MasterFile {
-    data: Option<PathBuf>,
-    listen: Option<String>,
-    advertise: Option<String>,
-    bootstrap: bool,
-    volume: Option<String>,
-    join: Vec<String>,
-    closed: bool,
-    invited: Option<PathBuf>,
-    invite_file: Option<PathBuf>,
-    shadow: bool,
-    audit_reads: bool,
-    call_log: Option<u64>,
-    chunk_size: Option<u64>,
-    replication: Option<u32>,
-    trash: Option<Duration>,
-}
-
-impl MasterFile {
-    pub(super) fn parse(mut file: SettingsFile) -> Result<Self> {
-        let parsed = Self {
-            data: file.take_one("data", |text| Ok(PathBuf::from(text)))?,
-            listen: file.take_text("listen")?,
-            advertise: file.take_text("advertise")?,
-            bootstrap: file.take_one("bootstrap", parse_switch)?.unwrap_or_default(),
-            volume: file.take_text("volume")?,
-            join: file.take_texts("join"),
-            closed: file.take_one("closed", parse_switch)?.unwrap_or_default(),
-            invited: file.take_path("invited")?,
-            invite_file: file.take_path("invite-file")?,
-            shadow: file.take_one("shadow", parse_switch)?.unwrap_or_default(),
-            call_log: file.take_one("call-log", parse_call_log_size)?,
-            audit_reads: file.take_one("audit-reads", parse_switch)?.unwrap_or_default(),
-            chunk_size: file.take_one("chunk-size", parse_bytes)?,
-            replication: file.take_one("replication", parse_number)?,
-            trash: file.take_one("trash", parse_unambiguous_duration)?,
-        };
-        file.refuse_unused()?;
-        Ok(parsed)
-    }
-}
 
 /// Settings of a master, and the address to listen on.
 pub(crate) fn master_settings(
     top: &args::TopSettings,
     flags: args::Master,
 ) -> Result<(MasterConfig, String)> {
-    let file = MasterFile::parse(read_server_settings(
-        flags.config.as_deref(),
-        top,
-        ProgramKind::Master,
-        flags.log,
-    )?)?;
+    let file: args::Master =
+        read_server_settings(flags.config.as_deref(), top, ProgramKind::Master, flags.log)?;
     let given = [
         ("--secured (--closed)", flags.new_cluster.closed),
         ("--chunk-size", flags.new_cluster.chunk_size.is_some()),
         ("--replication", flags.new_cluster.replication.is_some()),
         ("--trash", flags.new_cluster.trash.is_some()),
     ];
-    let data = flags.data.or(file.data).filter(|data| !data.as_os_str().is_empty());
-    let data = local_path::resolve_directory(&data.ok_or_else(|| usage_error("--data DIR is missing"))?)?;
-    let listen = flags.listen.or(file.listen).ok_or_else(|| usage_error("--listen HOST:PORT is missing"))?;
-    let (listen, advertise) =
-        parse_listen_and_advertise(&listen, flags.advertise.or(file.advertise).as_deref())?;
-    let known_masters = known_masters(top, &file.join, advertise.as_ref().unwrap_or(&listen));
-    let given_start =
-        GivenStart { bootstrap: flags.bootstrap, join: flags.join, invited: flags.invited.or(file.invited) };
-    let in_file = StartInFile { bootstrap: file.bootstrap, join: file.join };
-    let Beginning { start, volume, invitation } = match flags.volume.or(file.volume) {
-        Some(path) => begin_volume(top, &path, given_start, in_file, &data)?,
-        None => begin_root_group(given_start, in_file, &data)?,
+    let (has_bootstrap_flag, has_join_flag) = (flags.bootstrap, !flags.join.is_empty());
+    let join_in_file = file.join.clone();
+    let mut flags = flags.over(file);
+    let data = flags.data.as_deref().ok_or_else(|| usage_error("--data DIR is missing"))?;
+    let data = local_path::resolve_directory(data)?;
+    let listen = flags.listen.as_deref().ok_or_else(|| usage_error("--listen HOST:PORT is missing"))?;
+    let (listen, advertise) = parse_listen_and_advertise(listen, flags.advertise.as_deref())?;
+    let mut config = match &flags.volume {
+        Some(path) => begin_volume(top, path, &flags, &data)?,
+        None if has_bootstrap_flag && has_join_flag => {
+            return Err(usage_error(
+                "a master makes a new cluster (--bootstrap) or joins one (--join), not both; for a volume, add --volume PATH",
+            ));
+        }
+        None => {
+            // The flag --bootstrap wins over `join` in the file, but any `join` wins over `bootstrap` in the file.
+            flags.bootstrap = has_bootstrap_flag || (flags.bootstrap && flags.join.is_empty());
+            begin_root_group(&flags, &data)?
+        }
     };
-    let mut config = MasterConfig::new(data, start);
     config.release = args::version().to_owned();
+    config.known_masters = known_masters(top, &join_in_file, advertise.as_ref().unwrap_or(&listen));
     config.advertise = advertise;
-    config.volume = volume;
-    config.known_masters = known_masters;
-    config.access.closed = flags.new_cluster.closed || file.closed;
-    config.access.invitation = invitation;
-    config.access.invite_file =
-        flags.invite_file.or(file.invite_file).map(|path| local_path::resolve(&path)).transpose()?;
-    config.shadow = flags.shadow || file.shadow;
-    config.call_log_bytes = flags.call_log.or(file.call_log).filter(|bytes| *bytes > 0);
-    config.audit_reads = flags.audit_reads || file.audit_reads;
-    if let Some(bytes) = flags.new_cluster.chunk_size.or(file.chunk_size) {
+    config.access.closed = flags.new_cluster.closed;
+    config.access.invite_file = flags.invite_file.map(|path| local_path::resolve(&path)).transpose()?;
+    config.shadow = flags.shadow;
+    config.call_log_bytes = flags.call_log.filter(|bytes| *bytes > 0);
+    config.audit_reads = flags.audit_reads;
+    if let Some(bytes) = flags.new_cluster.chunk_size {
         config.chunk_bytes = parse_chunk_size(bytes)?;
     }
-    if let Some(replication) = flags.new_cluster.replication.or(file.replication) {
-        config.replication = replication;
-    }
-    if let Some(trash) = flags.new_cluster.trash.or(file.trash) {
-        config.trash = trash;
-    }
+    config.replication = flags.new_cluster.replication.unwrap_or(config.replication);
+    config.trash = flags.new_cluster.trash.unwrap_or(config.trash);
     config.check()?;
     let ignored = ineffective_bootstrap_flags(&given, &config);
     if !ignored.is_empty() {
@@ -120,37 +68,12 @@ pub(crate) fn master_settings(
     Ok((config, listen))
 }
 
-/// The flags that say how a master with an empty directory starts.
-struct GivenStart {
-    bootstrap: bool,
-    join: Vec<String>,
-    /// From the flag or the file.
-    invited: Option<PathBuf>,
-}
-
-struct StartInFile {
-    bootstrap: bool,
-    join: Vec<String>,
-}
-
-struct Beginning {
-    start: Start,
-    volume: Option<VolumeStart>,
-    invitation: InvitationSource,
-}
-
-fn begin_root_group(flags: GivenStart, file: StartInFile, data: &Path) -> Result<Beginning> {
-    if flags.bootstrap && !flags.join.is_empty() {
-        return Err(usage_error(
-            "a master makes a new cluster (--bootstrap) or joins one (--join), not both; for a volume, add --volume PATH",
-        ));
-    }
-    let join = if flags.join.is_empty() && !flags.bootstrap { file.join } else { flags.join };
-    let bootstrap = flags.bootstrap || (file.bootstrap && join.is_empty());
+fn begin_root_group(flags: &args::Master, data: &Path) -> Result<MasterConfig> {
+    let (bootstrap, join) = (flags.bootstrap, flags.join.clone());
     let directories = [data.to_owned()];
     // The first master is never asked for an invitation. It reads a file if it has missed a CA rotation.
-    let invited = flags.invited.filter(|path| !bootstrap || path.as_os_str() != invitation::ASK);
-    let invitation = invitation::source(invited.as_deref(), &directories)?;
+    let invited = flags.invited.as_deref().filter(|path| !bootstrap || path.as_os_str() != invitation::ASK);
+    let invitation = invitation::source(invited, &directories)?;
     let join = match identity::has_started(data) {
         _ if bootstrap || !join.is_empty() => join,
         false => invitation::masters(&invitation, &directories)?,
@@ -173,17 +96,18 @@ fn begin_root_group(flags: GivenStart, file: StartInFile, data: &Path) -> Result
             )));
         }
     };
-    Ok(Beginning { start, volume: None, invitation })
+    let mut config = MasterConfig::new(data, start);
+    config.access.invitation = invitation;
+    Ok(config)
 }
 
 /// A volume's master needs the masters of the root group for its first start, also if it makes the volume.
 fn begin_volume(
     top: &args::TopSettings,
     path: &str,
-    flags: GivenStart,
-    file: StartInFile,
+    flags: &args::Master,
     data: &Path,
-) -> Result<Beginning> {
+) -> Result<MasterConfig> {
     let name = path.strip_suffix('/').filter(|name| !name.is_empty()).unwrap_or(path);
     let path = FilePath::parse(name).map_err(|reason| usage_error(format!("--volume {path:?}: {reason}")))?;
     let (directories, has_started) = ([data.to_owned()], identity::has_started(data));
@@ -193,7 +117,7 @@ fn begin_volume(
         Err(_) if has_started => Vec::new(),
         masters => masters?,
     };
-    let known = [flags.join, file.join, invited_by, known_masters(top, &[], "")];
+    let known = [flags.join.clone(), invited_by, known_masters(top, &[], "")];
     let root_masters = match known.iter().find(|masters| !masters.is_empty()) {
         Some(masters) => address::parse_list("--masters", masters)?,
         None if has_started => Vec::new(),
@@ -204,9 +128,12 @@ fn begin_volume(
             )));
         }
     };
-    let makes_it = flags.bootstrap || file.bootstrap || root_masters.is_empty();
+    let makes_it = flags.bootstrap || root_masters.is_empty();
     let start = if makes_it { Start::Bootstrap } else { Start::Join(root_masters.clone()) };
-    Ok(Beginning { start, volume: Some(VolumeStart { path, root_masters }), invitation })
+    let mut config = MasterConfig::new(data, start);
+    config.volume = Some(VolumeStart { path, root_masters });
+    config.access.invitation = invitation;
+    Ok(config)
 }
 
 /// Addresses at which this master's cluster may be running already: `join` from the settings file plus the

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use crate::args;
+use crate::args::{self, Layer};
 use crate::config::toml_file::{ProgramKind, SettingsFile};
 use crate::process::logging::set_log_format;
 use crate::values::{address, local_path};
@@ -42,21 +42,17 @@ fn read_settings_file(
 }
 
 /// Like [`read_settings_file`], for a server. Sets the format of the log at once, because the other settings may log.
-fn read_server_settings(
+fn read_server_settings<T: clap::Args + Layer + Default>(
     own: Option<&Path>,
     top: &args::TopSettings,
     program: ProgramKind,
     log: Option<args::LogFormat>,
-) -> Result<SettingsFile> {
+) -> Result<T> {
     let mut file = read_settings_file(own, top, program)?;
-    if let Some(format) = log.or(take_log_format(&mut file)?) {
+    if let Some(format) = log.or(file.take_log_format()?) {
         set_log_format(format);
     }
-    Ok(file)
-}
-
-fn take_log_format(file: &mut SettingsFile) -> Result<Option<args::LogFormat>> {
-    file.take_one("log", args::parse_log_format)
+    file.into_flags()
 }
 
 /// The first of these paths of a token file that is not empty. It is made absolute, because `gfs mount` changes
@@ -76,12 +72,11 @@ fn first_master_list(lists: [&Vec<String>; 3]) -> Result<Option<Vec<String>>> {
 #[cfg(test)]
 pub(crate) fn parse_any(text: &str) -> [bool; 4] {
     let file = |program| SettingsFile::parse(text, String::new(), program, false);
-    let of_server = |program| file(program).and_then(|mut file| take_log_format(&mut file).map(|_| file));
     [
-        file(ProgramKind::Commands).and_then(user_commands::ClientFile::parse).is_ok(),
-        of_server(ProgramKind::Master).and_then(master::MasterFile::parse).is_ok(),
-        of_server(ProgramKind::Chunkserver).and_then(chunkserver::ChunkserverFile::parse).is_ok(),
-        of_server(ProgramKind::Gateway).and_then(gateway::GatewayFile::parse).is_ok(),
+        file(ProgramKind::Commands).and_then(SettingsFile::into_flags::<args::ClientSettings>).is_ok(),
+        file(ProgramKind::Master).and_then(SettingsFile::into_flags::<args::Master>).is_ok(),
+        file(ProgramKind::Chunkserver).and_then(SettingsFile::into_flags::<args::Chunkserver>).is_ok(),
+        file(ProgramKind::Gateway).and_then(SettingsFile::into_flags::<args::Gateway>).is_ok(),
     ]
 }
 

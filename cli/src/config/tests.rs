@@ -8,9 +8,7 @@ use gfs_proto::id::{ClusterId, MasterId};
 use gfs_proto::random::SystemRandom;
 use gfs_proto::size::PAYLOAD_BYTES_MAX;
 
-use super::chunkserver::ChunkserverFile;
-use super::master::{MasterFile, ineffective_bootstrap_flags};
-use super::user_commands::ClientFile;
+use super::master::ineffective_bootstrap_flags;
 use super::*;
 use crate::values::data_directories::Directories;
 
@@ -34,7 +32,7 @@ fn flags_win_over_the_settings_file() {
 fn secured_and_closed_are_one_setting() {
     let parse = |text| SettingsFile::parse(text, String::new(), ProgramKind::Master, false);
     for text in ["secured = true", "closed = true", "closed = false\n[master]\nsecured = true"] {
-        assert_eq!(parse(text).unwrap().take_texts("closed"), ["true"], "{text}");
+        assert!(parse(text).unwrap().into_flags::<args::Master>().unwrap().new_cluster.closed, "{text}");
     }
     assert!(parse("secured = true\nclosed = false").unwrap_err().to_string().contains("set twice"));
 }
@@ -127,6 +125,42 @@ fn file_means_the_same_however_its_values_are_written() {
 }
 
 #[test]
+fn file_is_more_lenient_than_the_command_line() {
+    let text =
+        "bootstrap = true\nshadow = 'on'\naudit-reads = false\ninvited = ' '\njoin = 'a:1,'\nvolume = '-v'";
+    let file = SettingsFile::parse(text, String::new(), ProgramKind::Master, false).unwrap();
+    let found: args::Master = file.into_flags().unwrap();
+    assert!(found.bootstrap && found.shadow && !found.audit_reads && found.invited.is_none());
+    assert_eq!((found.join, found.volume), (vec!["a:1,".to_owned()], Some("-v".to_owned())));
+    let (config, _) = chunkserver_with("data = ['/no/a,b']\nlisten = 'a:5'\nmasters = 'a:1,'").unwrap();
+    assert_eq!(config.data, [PathBuf::from("/no/a,b")]);
+}
+
+#[test]
+fn empty_path_of_a_certificate_does_not_turn_tls_off() {
+    assert!(!parse_any("tls-cert = ''")[3]);
+}
+
+#[test]
+fn flags_and_file_decide_how_a_master_starts() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("gfs.toml");
+    let join = |address: &str| Start::Join(vec![address.to_owned()]);
+    for (text, bootstrap, given, start) in [
+        ("bootstrap = true", false, None, Start::Bootstrap),
+        ("bootstrap = true", false, Some("b:2"), join("b:2")),
+        ("bootstrap = true\njoin = 'a:1'", false, None, join("a:1")),
+        ("join = 'a:1'", true, None, Start::Bootstrap),
+        ("join = 'a:1'", false, Some("b:2"), join("b:2")),
+    ] {
+        std::fs::write(&path, format!("data = '/no/1'\nlisten = 'c:3'\n{text}")).unwrap();
+        let join = given.into_iter().map(str::to_owned).collect();
+        let flags = args::Master { bootstrap, join, config: Some(path.clone()), ..Default::default() };
+        assert_eq!(master_settings(&top(&[]), flags).unwrap().0.start, start, "{text}");
+    }
+}
+
+#[test]
 fn error_in_a_file_names_the_line_and_what_to_write() {
     for (text, parts) in [
         ("rack = 'a'\nbuffer = '64XB'", ["line 2: buffer: ", "write 64MiB"]),
@@ -155,19 +189,22 @@ fn error_in_a_file_names_the_line_and_what_to_write() {
 fn variable_with_the_file_of_another_program_stops_none() {
     let read = |text: &str, program| SettingsFile::parse(text, "gfs.toml".into(), program, true);
     let users = "masters = ['a:1']\ntimeout = '5s'";
-    MasterFile::parse(read(users, ProgramKind::Master).unwrap()).unwrap();
+    read(users, ProgramKind::Master).unwrap().into_flags::<args::Master>().unwrap();
     assert_eq!(
-        ChunkserverFile::parse(read(users, ProgramKind::Chunkserver).unwrap()).unwrap().masters,
+        read(users, ProgramKind::Chunkserver).unwrap().into_flags::<args::Chunkserver>().unwrap().masters,
         ["a:1"]
     );
     let server = "masters = ['a:1']\nlisten = 'b:2'\ndata = '/d'";
-    assert_eq!(ClientFile::parse(read(server, ProgramKind::Commands).unwrap()).unwrap().masters, ["a:1"]);
+    assert_eq!(
+        read(server, ProgramKind::Commands).unwrap().into_flags::<args::ClientSettings>().unwrap().masters,
+        ["a:1"]
+    );
     // This is no file for users. The master would not join those that the operator has named.
-    let error = MasterFile::parse(read(server, ProgramKind::Master).unwrap()).err().unwrap();
+    let error = read(server, ProgramKind::Master).unwrap().into_flags::<args::Master>().err().unwrap();
     assert!(error.to_string().contains("write join = "), "{error}");
     // A file that was named for this program has to be right.
     let named = SettingsFile::parse(users, "gfs.toml".into(), ProgramKind::Master, false).unwrap();
-    assert!(MasterFile::parse(named).is_err());
+    assert!(named.into_flags::<args::Master>().is_err());
 }
 
 #[test]

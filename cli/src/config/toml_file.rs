@@ -1,17 +1,22 @@
 //! Settings files: TOML whose keys have the names of the flags. Values mean the same as in a flag, whether
-//! they are written as text, number or list.
+//! they are written as text, number or list. The definitions of the flags parse them.
 
+use std::any::TypeId;
 use std::collections::BTreeMap;
+use std::error::Error;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use clap::CommandFactory;
+use clap::{Arg, ArgAction, Args, Command, CommandFactory};
 use gfs_proto::access::EncodedText;
 use toml::de::{DeTable, DeValue};
 
-use crate::args::Cli;
+use crate::args::{Cli, Layer, LogFormat, parse_log_format};
 use crate::exit::usage_error;
+use crate::values::data_directories::Directories;
 use crate::values::local_path;
+use crate::values::units::parse_switch;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ProgramKind {
@@ -43,21 +48,51 @@ impl ProgramKind {
     pub(crate) fn setting_names(self) -> Vec<String> {
         let gfs = Cli::command();
         let command = if self == Self::Commands { Some(&gfs) } else { gfs.find_subcommand(self.section()) };
-        let flags =
-            command.into_iter().flat_map(clap::Command::get_arguments).filter_map(clap::Arg::get_long);
-        flags
-            .filter(|name| !["config", "help", "version", "default-rack"].contains(name))
-            .map(str::to_owned)
-            .collect()
+        command.into_iter().flat_map(Command::get_arguments).filter_map(key_of).map(str::to_owned).collect()
     }
 }
 
-#[derive(PartialEq, Eq, Debug)]
-pub(crate) struct SettingValue {
+/// The key of a flag in a settings file, if it has one.
+fn key_of(flag: &Arg) -> Option<&str> {
+    flag.get_long().filter(|name| !["config", "help", "version", "default-rack"].contains(name))
+}
+
+#[derive(Debug)]
+struct SettingValue {
     /// The value as text: one element, or one for each item of a list.
-    pub(crate) texts: Vec<String>,
-    pub(crate) is_list: bool,
+    texts: Vec<String>,
+    is_list: bool,
     line: usize,
+}
+
+impl SettingValue {
+    fn only_text(&self) -> Result<&str, String> {
+        match &self.texts[..] {
+            [text] => Ok(text),
+            texts => Err(format!("{} values are given, but only one can be used", texts.len())),
+        }
+    }
+
+    /// The words of a command line that give this value to `flag`, whose name is `key`.
+    fn as_arguments(&self, key: &str, flag: &Arg) -> Result<Vec<OsString>, String> {
+        let name = OsString::from(format!("--{key}"));
+        let value_type = flag.get_value_parser().type_id();
+        let values: Vec<OsString> = if !flag.get_action().takes_values() {
+            return Ok(Vec::from_iter(parse_switch(self.only_text()?)?.then_some(name)));
+        } else if value_type == TypeId::of::<Directories>() && self.is_list {
+            // A single text is split at commas, as in the flag; items of a list are not.
+            self.texts.iter().map(|text| Directories::escape(Path::new(text))).collect()
+        } else if matches!(flag.get_action(), ArgAction::Append) {
+            self.texts.iter().map(Into::into).collect()
+        } else if value_type == TypeId::of::<PathBuf>() {
+            // An empty path counts as unset, unless that would turn TLS off.
+            let text = self.only_text()?;
+            Vec::from_iter((!text.trim().is_empty() || key.starts_with("tls-")).then(|| text.into()))
+        } else {
+            vec![self.only_text()?.trim().into()]
+        };
+        Ok(values.into_iter().map(|value| [name.clone(), value].join("=".as_ref())).collect())
+    }
 }
 
 /// The settings of a file. Each is removed when the program takes it, so those left at the end are unknown ones.
@@ -148,7 +183,7 @@ impl SettingsFile {
     }
 
     /// Takes a setting out of the file, and parses it.
-    pub(crate) fn take<T>(
+    fn take<T>(
         &mut self,
         key: &str,
         parse: impl FnOnce(&SettingValue) -> Result<T, String>,
@@ -157,31 +192,28 @@ impl SettingsFile {
         parse(&setting).map(Some).map_err(|what| self.error_at_line(setting.line, &format!("{key}: {what}")))
     }
 
-    /// As [`SettingsFile::take`], for a setting that has one value.
-    pub(crate) fn take_one<T>(
-        &mut self,
-        key: &str,
-        parse: impl FnOnce(&str) -> Result<T, String>,
-    ) -> Result<Option<T>> {
-        self.take(key, |setting| match &setting.texts[..] {
-            [text] => parse(text),
-            texts => Err(format!("{} values are given, but only one can be used", texts.len())),
-        })
+    pub(crate) fn take_log_format(&mut self) -> Result<Option<LogFormat>> {
+        self.take("log", |setting| parse_log_format(setting.only_text()?))
     }
 
-    /// As [`SettingsFile::take_one`], for a setting that can be any text.
-    pub(crate) fn take_text(&mut self, key: &str) -> Result<Option<String>> {
-        self.take_one(key, |text| Ok(text.trim().to_owned()))
-    }
-
-    /// As [`SettingsFile::take_one`], for the path of a file. An empty path counts as unset.
-    pub(crate) fn take_path(&mut self, key: &str) -> Result<Option<PathBuf>> {
-        Ok(self.take_text(key)?.filter(|text| !text.is_empty()).map(PathBuf::from))
-    }
-
-    /// Takes a list of texts out of the file. A text may itself be a list with commas, as in a flag.
-    pub(crate) fn take_texts(&mut self, key: &str) -> Vec<String> {
-        self.settings.remove(key).map_or_else(Vec::new, |setting| setting.texts)
+    /// Parses the settings as the flags of `T`, and refuses unknown ones. Each is parsed alone: the error can then
+    /// name its line, and a file may have settings whose flags exclude each other.
+    pub(crate) fn into_flags<T: Args + Layer + Default>(mut self) -> Result<T> {
+        // Lists in a file are split later, and more leniently: a text may end with a comma.
+        let mut command = T::augment_args(Command::new("gfs").no_binary_name(true))
+            .mut_args(|flag| flag.value_delimiter(None));
+        let mut all = T::default();
+        for flag in command.get_arguments().cloned().collect::<Vec<_>>() {
+            let Some(key) = key_of(&flag) else { continue };
+            let one = self.take(key, |setting| {
+                let matches = command.try_get_matches_from_mut(setting.as_arguments(key, &flag)?);
+                let parsed = matches.and_then(|matches| T::from_arg_matches(&matches));
+                parsed.map_err(|error| error.source().map_or("write a value".to_owned(), ToString::to_string))
+            })?;
+            all = all.over(one.unwrap_or_default());
+        }
+        self.refuse_unused()?;
+        Ok(all)
     }
 
     /// Whether a server reads a file for user commands, or a user command reads a file for a server.
@@ -192,7 +224,7 @@ impl SettingsFile {
         others.map(ProgramKind::setting_names).any(|keys| self.settings.keys().all(|key| keys.contains(key)))
     }
 
-    pub(crate) fn refuse_unused(self) -> Result<()> {
+    fn refuse_unused(self) -> Result<()> {
         let Some((key, setting)) = self.settings.first_key_value() else { return Ok(()) };
         if self.is_for_other_programs {
             tracing::info!(file = %self.name, "skipped the settings of other programs");

@@ -8,35 +8,12 @@ use gfs_client::fs::{Connect, Gfs};
 use gfs_client::tokens::TokenSource;
 
 use super::{first_master_list, first_token_file, read_settings_file};
-use crate::args;
-use crate::config::toml_file::{ProgramKind, SettingsFile};
+use crate::args::{self, Layer};
+use crate::config::toml_file::ProgramKind;
 use crate::exit::usage_error;
-use crate::values::units::{parse_switch, parse_timeout};
 
 /// How long a user command tries before it gives up.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
-
-pub(super) struct ClientFile {
-    pub(super) masters: Vec<String>,
-    timeout: Option<Duration>,
-    json: bool,
-    read_from: Option<args::ReadFrom>,
-    token_file: Option<PathBuf>,
-}
-
-impl ClientFile {
-    pub(super) fn parse(mut file: SettingsFile) -> Result<Self> {
-        let parsed = Self {
-            masters: file.take_texts("masters"),
-            timeout: file.take_one("timeout", parse_timeout)?,
-            json: file.take_one("json", parse_switch)?.unwrap_or_default(),
-            read_from: file.take_one("read-from", args::parse_read_from)?,
-            token_file: file.take_path("token-file")?,
-        };
-        file.refuse_unused()?;
-        Ok(parsed)
-    }
-}
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct CommandSettings {
@@ -70,17 +47,14 @@ impl CommandSettings {
 
     /// As [`CommandSettings::merge`], but the list of masters may be empty.
     pub(crate) fn merge_without_login(top: &args::TopSettings, own: &args::ClientSettings) -> Result<Self> {
-        let file = ClientFile::parse(read_settings_file(own.config.as_deref(), top, ProgramKind::Commands)?)?;
+        let file: args::ClientSettings =
+            read_settings_file(own.config.as_deref(), top, ProgramKind::Commands)?.into_flags()?;
         let masters = first_master_list([&own.masters, &top.masters, &file.masters])?.unwrap_or_default();
-        let timeout = own.timeout.or(top.timeout).or(file.timeout);
-        let read_from = own.read_from.or(top.read_from).or(file.read_from);
-        Ok(Self {
-            masters,
-            timeout: timeout.unwrap_or(TIMEOUT_DEFAULT),
-            json: own.json || top.json || file.json,
-            max_age: read_from.unwrap_or_default().max_age,
-            token_file: first_token_file([&own.token_file, &top.token_file, &file.token_file])?,
-        })
+        let token_file = first_token_file([&own.token_file, &top.token_file, &file.token_file])?;
+        let merged = own.clone().over(top.flags.clone()).over(file);
+        let timeout = merged.timeout.unwrap_or(TIMEOUT_DEFAULT);
+        let max_age = merged.read_from.unwrap_or_default().max_age;
+        Ok(Self { masters, timeout, json: merged.json, max_age, token_file })
     }
 
     pub(crate) fn token_source(&self) -> TokenSource {

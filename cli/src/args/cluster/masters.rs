@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use gfs_proto::id::MasterName;
 
 use crate::args::ClientSettings;
+use crate::args::layers::settings;
 use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration};
 
 /// The subcommands of `gfs master`. Without a subcommand, `gfs master` runs a master.
@@ -29,21 +30,23 @@ pub(crate) enum MasterCommand {
 /// The fields of [`NewCluster`]. A volume takes these settings from the root group.
 pub(crate) const NEW_CLUSTER_FLAGS: [&str; 4] = ["closed", "chunk_size", "replication", "trash"];
 
-/// Flags of both `gfs master create` and `gfs master --bootstrap`.
-#[derive(Args, Debug, Default)]
-pub(crate) struct NewCluster {
-    /// Secure a new cluster with authentication and TLS: let in only servers with invitations and clients with tokens
-    #[arg(long, visible_alias = "secured")]
-    pub(crate) closed: bool,
-    /// Size of a chunk in a new cluster; can't change later [default: 64MiB]
-    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
-    pub(crate) chunk_size: Option<u64>,
-    /// Replication factor of each file in a new cluster, unless `put --replication` says otherwise [default: 3]
-    #[arg(long, value_name = "N", value_parser = parse_number::<u32>)]
-    pub(crate) replication: Option<u32>,
-    /// How long deleted files stay in the trash of a new cluster [default: 3d]
-    #[arg(long, value_name = "TIME", value_parser = parse_unambiguous_duration)]
-    pub(crate) trash: Option<Duration>,
+settings! {
+    /// Flags of both `gfs master create` and `gfs master --bootstrap`.
+    #[derive(Args, Debug, Default)]
+    pub(crate) struct NewCluster {
+        /// Secure a new cluster with authentication and TLS: let in only servers with invitations and clients with tokens
+        #[arg(long, visible_alias = "secured")]
+        pub(crate) closed: bool,
+        /// Size of a chunk in a new cluster; can't change later [default: 64MiB]
+        #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
+        pub(crate) chunk_size: Option<u64>,
+        /// Replication factor of each file in a new cluster, unless `put --replication` says otherwise [default: 3]
+        #[arg(long, value_name = "N", value_parser = parse_number::<u32>)]
+        pub(crate) replication: Option<u32>,
+        /// How long deleted files stay in the trash of a new cluster [default: 3d]
+        #[arg(long, value_name = "TIME", value_parser = parse_unambiguous_duration)]
+        pub(crate) trash: Option<Duration>,
+    }
 }
 
 const CREATE_HELP: &str = "\
