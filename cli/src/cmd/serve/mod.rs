@@ -8,3 +8,4 @@ pub(crate) mod gateway;
 pub(crate) mod master_and_chunkserver;
 pub(crate) mod mount;
 pub(crate) mod single;
+mod supervisor;

@@ -1,6 +1,6 @@
 //! `gfs dev`: a whole cluster on this machine, one child process per server.
 //!
-//! May use: `master_and_chunkserver`.
+//! May use: `master_and_chunkserver`, `supervisor`.
 
 mod child_processes;
 mod credentials;
@@ -18,11 +18,12 @@ use gfs_proto::pb;
 use gfs_proto::text::shell_quote;
 use serde::{Deserialize, Serialize};
 
-use self::child_processes::{ServerExit, ServerProcesses};
+use self::child_processes::ServerProcesses;
 use self::plan::{ClusterPlan, Role, Server};
 use self::s3::RunningGateway;
 use crate::args;
 use crate::cmd::serve::master_and_chunkserver::create_data_directory;
+use crate::cmd::serve::supervisor::{Event, RestartPolicy};
 use crate::output::{print_json, print_line};
 use crate::process::stop_signal::StopSignal;
 use crate::values::local_path;
@@ -30,8 +31,8 @@ use crate::values::local_path;
 /// Time for all servers to come up: a slow machine needs long to prepare the data directories.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 const START_POLL: Duration = Duration::from_millis(100);
-/// Pause before a dead server is restarted, with `--restart`.
-const RESTART_PAUSE: Duration = Duration::from_millis(500);
+/// Servers that take longer to stop are killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 const CLUSTER_FILE: &str = "cluster.json";
 
@@ -77,14 +78,17 @@ pub(crate) async fn run(flags: args::Dev) -> Result<()> {
 
     let mut stop = StopSignal::listen()?;
     let (of_volumes, servers) = servers.into_iter().partition(|server| server.volume.is_some());
-    let mut children = ServerProcesses::start_all(&flags.dir, servers)?;
+    let policy = if flags.restart { RestartPolicy::Always } else { RestartPolicy::Never };
+    let mut children = ServerProcesses::start_all(&flags.dir, servers, policy)?;
     let outcome = tokio::select! {
         outcome = supervise(&flags, &plan, of_volumes, &mut children) => outcome,
         () = stop.wait() => Ok(()),
     };
-    tracing::info!("stopping {} processes", children.running_count());
+    tracing::info!("stopping {} processes", children.supervisor.running().count());
     remove_if_exists(&flags.dir.join(CLUSTER_FILE))?;
-    children.stop_all().await;
+    children.supervisor.stop(|_| true, tokio::time::Instant::now() + STOP_TIMEOUT).await;
+    // Wait for killed servers too, so that their ports and locks are free again.
+    children.supervisor.wait_until_ended(|_| true).await;
     outcome
 }
 
@@ -108,16 +112,17 @@ async fn supervise(
     if let Err(error) = print_instructions(flags, plan, children, s3, page.as_ref().map(|page| &*page.link)) {
         tracing::debug!(%error, "can't print the announcement");
     }
+    let next_step = if flags.restart { "restarting it" } else { "`gfs dev --restart` would restart it" };
     loop {
-        let exit = children.wait_for_exit().await;
-        if !flags.restart {
-            tracing::warn!("{exit}; `gfs dev --restart` would restart it");
-            continue;
+        match children.supervisor.next_event().await {
+            Event::Died(name, status) => {
+                tracing::warn!("{}; {next_step}", children.describe_death(&name, status))
+            }
+            Event::RestartDue(name) => {
+                children.start_server(&flags.dir, &name)?;
+                write_cluster_file(&flags.dir, plan, children)?;
+            }
         }
-        tracing::warn!("{exit}; restarting it");
-        tokio::time::sleep(RESTART_PAUSE).await;
-        children.start_server(&flags.dir, &exit.name)?;
-        write_cluster_file(&flags.dir, plan, children)?;
     }
 }
 
@@ -130,7 +135,9 @@ async fn wait_until_up(
     let waited = tokio::time::timeout(START_TIMEOUT, async {
         loop {
             tokio::select! {
-                exit = children.wait_for_exit() => return Err(exit_at_start_error(dir, &exit)),
+                Event::Died(name, status) = children.supervisor.next_event() => {
+                    return Err(exit_at_start_error(dir, &name, &children.describe_death(&name, status)));
+                }
                 () = tokio::time::sleep(START_POLL) => {}
             }
             match missing().await {
@@ -167,8 +174,8 @@ fn describe_missing_servers(plan: &ClusterPlan, status: &pb::ClusterStatusReply)
     .map(|(what, here, wanted)| format!("{here} of {wanted} {what}"))
 }
 
-fn exit_at_start_error(dir: &Path, exit: &ServerExit) -> anyhow::Error {
-    let log = child_processes::log_path(dir, &exit.name);
+fn exit_at_start_error(dir: &Path, name: &str, exit: &str) -> anyhow::Error {
+    let log = child_processes::log_path(dir, name);
     let text = std::fs::read_to_string(&log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().rev().take(5).collect();
     let tail: String = lines.into_iter().rev().map(|line| format!("\n  {line}")).collect();

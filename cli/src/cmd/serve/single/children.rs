@@ -1,32 +1,27 @@
 //! The masters and chunkservers of `gfs single`. They share its log, are restarted when they die, and end with it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use gfs_proto::memory;
 use gfs_proto::pb::DriveProblem;
-use rustix::process::{Pid, Signal, WaitOptions, kill_process};
-use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::Instant;
 
 use super::drives::{Drive, Drives};
 use crate::args::LogFormat;
+use crate::cmd::serve::supervisor::{
+    Child, DEATHS_MAX, Event, RestartPolicy, SOON, Supervisor, server_command,
+};
 use crate::config::single::is_variable_of_single;
-use crate::process::exit_with_parent;
 use crate::values::data_directories::Directories;
 use crate::values::units::show_duration;
 
-const RESTART_PAUSE: Duration = Duration::from_millis(500);
-/// A server that dies this often, each time soon after its start, has a fault that no restart mends.
-const DEATHS_MAX: u32 = 4;
-const SOON: Duration = Duration::from_secs(30);
-/// How often such a server is tried again, while the servers of other drives do its work.
+/// How often a server that keeps ending is tried again, while the servers of other drives do its work.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 /// A master that has died this often may be given a new directory.
@@ -42,20 +37,21 @@ pub(super) enum Role {
     Chunkserver,
 }
 
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Master => "master",
-            Self::Chunkserver => "chunkserver",
-        })
-    }
-}
-
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Server {
     role: Role,
     /// Index among the usable drives.
     drive: usize,
+}
+
+/// Shows only the role, which is also the name of the command.
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self.role {
+            Role::Master => "master",
+            Role::Chunkserver => "chunkserver",
+        })
+    }
 }
 
 pub(super) struct ServerPlan<'a> {
@@ -75,9 +71,8 @@ impl ServerPlan<'_> {
     /// A new server joins with the invitation that the master of `inviter` writes.
     fn command(&self, server: Server, inviter: &Drive) -> Result<Command> {
         let Drive { directory, master, chunkserver, .. } = self.drive(server);
-        let mut command =
-            Command::new(std::env::current_exe().context("can't find the path of this program")?);
-        command.arg(server.role.to_string());
+        let mut command = server_command()?;
+        command.arg(server.to_string());
         let peers =
             if server.role == Role::Master { self.drives.masters().len() } else { self.drives.usable.len() };
         command.env(
@@ -129,20 +124,9 @@ impl ServerPlan<'_> {
         {
             command.env_remove(name);
         }
-        command.env_remove("GFS_MASTERS").env("GFS_CONFIG", self.settings_file.clone().unwrap_or_default());
-        command.env(exit_with_parent::VARIABLE, std::process::id().to_string());
-        // A process group of its own: only the parent receives Ctrl-C, and stops the servers in order.
-        command.stdin(Stdio::null()).process_group(0);
+        command.env("GFS_CONFIG", self.settings_file.clone().unwrap_or_default());
         Ok(command)
     }
-}
-
-struct Child {
-    /// `None` while the server waits for its restart.
-    pid: Option<Pid>,
-    /// When it has started, or will start again.
-    start: Instant,
-    early_deaths: u32,
 }
 
 /// How the upkeep learns of masters that keep ending, and has them join anew. Both name drives by their index.
@@ -151,11 +135,9 @@ pub(super) struct MasterControl {
     pub(super) renew: mpsc::Sender<usize>,
 }
 
-/// Use it only on the main thread: the kernel kills children with the thread that started them.
 pub(super) struct Children<'a> {
     plan: ServerPlan<'a>,
-    servers: BTreeMap<Server, Child>,
-    child_ended: unix::Signal,
+    supervisor: Supervisor<Server>,
     problems: watch::Sender<Vec<DriveProblem>>,
     failing_masters: watch::Sender<BTreeSet<usize>>,
     renewals: mpsc::Receiver<usize>,
@@ -170,9 +152,9 @@ impl<'a> Children<'a> {
     ) -> Result<(Self, MasterControl)> {
         let ((failing_masters, failing), (renew, renewals)) =
             (watch::channel(BTreeSet::new()), mpsc::channel(1));
-        let (servers, to_renew, child_ended) =
-            (BTreeMap::new(), BTreeSet::new(), unix::signal(SignalKind::child())?);
-        let children = Self { plan, servers, child_ended, problems, failing_masters, renewals, to_renew };
+        let supervisor = Supervisor::new(RestartPolicy::SlowlyIfFailing(RETRY_PAUSE))?;
+        let children =
+            Self { plan, supervisor, problems, failing_masters, renewals, to_renew: BTreeSet::new() };
         Ok((children, MasterControl { failing, renew }))
     }
 
@@ -192,7 +174,7 @@ impl<'a> Children<'a> {
         let drives = self.plan.drives;
         for (index, drive) in drives.usable.iter().enumerate() {
             let master = Server { role: Role::Master, drive: index };
-            if drive.master.is_some() && !self.servers.contains_key(&master) {
+            if drive.master.is_some() && !self.supervisor.children().contains_key(&master) {
                 self.start(master)?;
             }
             self.start(Server { role: Role::Chunkserver, drive: index })?;
@@ -201,12 +183,10 @@ impl<'a> Children<'a> {
     }
 
     fn start(&mut self, server: Server) -> Result<()> {
-        let early_deaths = self.servers.get(&server).map_or(0, |former| former.early_deaths);
-        let child = Child { pid: None, start: Instant::now(), early_deaths };
         // Guard unmounted_drive: the server would make a new directory in the bare mount point.
         if self.plan.drives.are_several() && !self.plan.drive(server).directory.is_present() {
-            self.servers.insert(server, child);
-            return self.note_death(server, "its drive is gone");
+            self.supervisor.note_failed_start(&server);
+            return self.report_death(server, "its drive is gone");
         }
         if self.to_renew.remove(&server) {
             let directory = &self.plan.drive(server).directory;
@@ -219,8 +199,7 @@ impl<'a> Children<'a> {
             }
         }
         let mut command = self.plan.command(server, self.plan.drive(self.inviter().unwrap_or(server)))?;
-        let process = command.spawn().with_context(|| format!("can't start the {}", server.role))?;
-        self.servers.insert(server, Child { pid: Some(Pid::from_child(&process)), ..child });
+        self.supervisor.start(server, &mut command).with_context(|| format!("can't start the {server}"))?;
         Ok(())
     }
 
@@ -233,10 +212,8 @@ impl<'a> Children<'a> {
     }
 
     fn with_role(&self, role: Role) -> impl Iterator<Item = (Server, &Child)> {
-        self.servers
-            .iter()
-            .filter(move |(server, _)| server.role == role)
-            .map(|(server, child)| (*server, child))
+        let all = self.supervisor.children().iter().map(|(server, child)| (*server, child));
+        all.filter(move |(server, _)| server.role == role)
     }
 
     pub(super) async fn watch_during<T>(&mut self, work: impl Future<Output = Result<T>>) -> Result<T> {
@@ -249,47 +226,47 @@ impl<'a> Children<'a> {
     /// Restarts servers until that is pointless. Cancel safe.
     pub(super) async fn watch(&mut self) -> anyhow::Error {
         loop {
-            if let Err(error) = self.note_deaths() {
-                return error;
-            }
+            self.supervisor.note_recoveries();
             self.publish_problems();
-            let waiting = self.servers.iter().filter(|(_, child)| child.pid.is_none());
-            let next = waiting.map(|(server, child)| (child.start, *server)).min();
-            tokio::select! {
-                _ = self.child_ended.recv() => {}
-                Some(drive) = self.renewals.recv() => self.renew_master(drive),
-                // A server that has stayed up for a while has recovered.
-                () = tokio::time::sleep(SOON), if self.servers.values().any(|child| child.early_deaths > 0) => {}
-                Some(server) = async { let (due, server) = next?; sleep_until(due).await; Some(server) } => {
-                    if let Err(error) = self.start(server) {
-                        return error;
-                    }
+            let has_deaths = self.supervisor.children().values().any(|child| child.early_deaths > 0);
+            let outcome = tokio::select! {
+                event = self.supervisor.next_event() => match event {
+                    Event::Died(server, status) => self.report_death(server, &status.to_string()),
+                    Event::RestartDue(server) => self.start(server),
+                },
+                Some(drive) = self.renewals.recv() => {
+                    self.renew_master(drive);
+                    continue;
                 }
+                // A server that has stayed up for a while has recovered.
+                () = tokio::time::sleep(SOON), if has_deaths => continue,
+            };
+            if let Err(error) = outcome {
+                return error;
             }
         }
     }
 
     fn renew_master(&mut self, drive: usize) {
         let server = Server { role: Role::Master, drive };
-        let Some(child) = self.servers.get_mut(&server) else { return };
-        (child.early_deaths, child.start) = (0, Instant::now());
-        self.to_renew.insert(server);
-        if let Some(Err(error)) = child.pid.map(|pid| kill_process(pid, Signal::KILL)) {
-            tracing::debug!(%error, "can't end a master");
+        if self.supervisor.children().contains_key(&server) {
+            self.to_renew.insert(server);
+            self.supervisor.restart_afresh(&server);
         }
     }
 
-    fn publish_problems(&mut self) {
-        let has_recovered = |child: &&mut Child| child.pid.is_some() && child.start.elapsed() >= SOON;
-        self.servers.values_mut().filter(has_recovered).for_each(|child| child.early_deaths = 0);
+    fn publish_problems(&self) {
         let mut problems = self.plan.drives.problems();
         for (index, drive) in self.plan.drives.usable.iter().enumerate() {
-            let waiting =
-                self.servers.iter().filter(|(server, child)| server.drive == index && child.pid.is_none());
+            let waiting = self
+                .supervisor
+                .children()
+                .iter()
+                .filter(|(server, child)| server.drive == index && child.pid.is_none());
             let worst = waiting.max_by_key(|(_, child)| child.early_deaths);
             problems.extend(worst.and_then(|(server, child)| match child.early_deaths {
                 DEATHS_MAX.. if drive.directory.is_present() => {
-                    Some(drive.problem(&format!("has a {} that keeps ending; the log says why", server.role)))
+                    Some(drive.problem(&format!("has a {server} that keeps ending; the log says why")))
                 }
                 DEATHS_BEFORE_RENEWAL.. if !drive.directory.is_present() => Some(drive.problem("is gone")),
                 _ => None,
@@ -306,67 +283,25 @@ impl<'a> Children<'a> {
         self.failing_masters.send_replace(failing.map(|(server, _)| server.drive).collect());
     }
 
-    fn note_deaths(&mut self) -> Result<()> {
-        while let Some((server, status)) = self.reap() {
-            self.note_death(server, &status.to_string())?;
-        }
-        Ok(())
-    }
-
-    /// Plans the restart. Fails if no server with this role stays up.
-    fn note_death(&mut self, server: Server, status: &str) -> Result<()> {
-        let Some(child) = self.servers.get_mut(&server) else { return Ok(()) };
-        child.early_deaths = if child.start.elapsed() < SOON { child.early_deaths + 1 } else { 0 };
-        let has_failed = child.early_deaths >= DEATHS_MAX;
-        child.start = Instant::now() + if has_failed { RETRY_PAUSE } else { RESTART_PAUSE };
-        let (role, drive) = (server.role, self.plan.drive(server).directory.path().display());
-        if self.with_role(role).all(|(_, child)| child.pid.is_none() && child.early_deaths >= DEATHS_MAX) {
+    /// Fails if no server with this role stays up.
+    fn report_death(&self, server: Server, status: &str) -> Result<()> {
+        let drive = self.plan.drive(server).directory.path().display();
+        let has_failed = |child: &Child| child.pid.is_none() && child.early_deaths >= DEATHS_MAX;
+        if self.with_role(server.role).all(|(_, child)| has_failed(child)) {
             return Err(anyhow!(
-                "the {role} has ended {DEATHS_MAX} times in a row ({status}): its lines above say why"
+                "the {server} has ended {DEATHS_MAX} times in a row ({status}): its lines above say why"
             ));
         }
-        if has_failed {
-            tracing::error!(server = %role, %drive, %status, "running without a server that keeps ending: check its drive");
+        if self.supervisor.children().get(&server).is_some_and(has_failed) {
+            tracing::error!(%server, %drive, %status, "running without a server that keeps ending: check its drive");
         } else {
-            tracing::warn!(server = %role, %drive, %status, "restarting a server that has ended");
+            tracing::warn!(%server, %drive, %status, "restarting a server that has ended");
         }
         Ok(())
-    }
-
-    /// The next server that has ended. Also reaps the orphans that process 1 inherits.
-    fn reap(&mut self) -> Option<(Server, ExitStatus)> {
-        while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
-            if let Some((server, child)) = self.servers.iter_mut().find(|(_, child)| child.pid == Some(pid)) {
-                child.pid = None;
-                return Some((*server, ExitStatus::from_raw(status.as_raw())));
-            }
-        }
-        None
     }
 
     /// Stops all servers with this role, and kills them at the deadline.
     pub(super) async fn stop(&mut self, role: Role, deadline: Instant) {
-        self.send(role, Signal::TERM);
-        let ended = async {
-            loop {
-                while self.reap().is_some() {}
-                if self.with_role(role).all(|(_, child)| child.pid.is_none()) {
-                    return;
-                }
-                self.child_ended.recv().await;
-            }
-        };
-        if timeout_at(deadline, ended).await.is_err() {
-            tracing::warn!(server = %role, "killing a server that did not stop in time");
-            self.send(role, Signal::KILL);
-        }
-    }
-
-    fn send(&self, role: Role, signal: Signal) {
-        for pid in self.with_role(role).filter_map(|(_, child)| child.pid) {
-            if let Err(error) = kill_process(pid, signal) {
-                tracing::debug!(server = %role, %error, "can't send a signal");
-            }
-        }
+        self.supervisor.stop(|server| server.role == role, deadline).await;
     }
 }

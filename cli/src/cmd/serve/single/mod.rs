@@ -1,7 +1,7 @@
 //! `gfs single`: a secured cluster on one machine, for S3 (decision 0059). Each drive has a chunkserver, and the
 //! first drives have a master. These are child processes, and the gateway runs in this one. `gfs health` checks it.
 //!
-//! May use: `gateway`.
+//! May use: `gateway`, `supervisor`.
 
 mod access;
 mod children;
