@@ -66,27 +66,15 @@ pub(crate) struct IgnoredSetting {
 }
 
 pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> Result<SingleSettings> {
-    let args::Single {
-        data,
-        empty_drives,
-        advertise,
-        master_port,
-        chunkserver_port,
-        scrub_period,
-        buffer,
-        private_buckets,
-        access_file,
-        mut gateway,
-        minio,
-    } = flags;
+    let args::Single { mut gateway, minio, .. } = flags;
     if !gateway.masters.is_empty() || gateway.token_file.is_some() {
         return Err(usage_error(
             "`gfs single` runs its own cluster: leave out --masters and --token-file, or run `gfs gateway`",
         ));
     }
     variables.add_from_file()?;
-    let paths = choose_drives([data, minio.directories].concat(), &mut variables)?;
-    let buffer_bytes = buffer.map(|bytes| divide_buffer(bytes, paths.len() as u64)).transpose()?;
+    let paths = choose_drives([flags.data, minio.directories].concat(), &mut variables)?;
+    let buffer_bytes = flags.buffer.map(|bytes| divide_buffer(bytes, paths.len() as u64)).transpose()?;
     gateway.s3 = gateway.s3.or(minio.address).or_else(|| variables.take_s3_address());
     gateway.s3_default = Some(S3_DEFAULT);
     if gateway.domain.is_empty() {
@@ -106,16 +94,17 @@ pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> 
     }
     gateway.log = gateway.log.or(minio.json.then_some(LogFormat::Json));
     let (key, buckets) = (variables.take_key()?, variables.take_buckets()?);
-    let scrub_period = scrub_period.or(variables.take_scrub_period()?);
+    let scrub_period = flags.scrub_period.or(variables.take_scrub_period()?);
     let console = variables.take_console(minio.console_address, minio.console_url);
     // Objects are sandboxed where they could get at the web UI's logins.
     gateway.web_ui_url.extend(console.iter().filter_map(|console| Some(console.url.as_ref()?.to_string())));
-    let private_buckets = variables.take_private_buckets()? || private_buckets;
-    let access_file = access_file.or(variables.take(ACCESS_FILE_NAME).map(PathBuf::from));
+    let private_buckets = variables.take_private_buckets()? || flags.private_buckets;
+    let access_file = flags.access_file.or(variables.take(ACCESS_FILE_NAME).map(PathBuf::from));
     let ignored = variables.into_ignored();
-    let host = advertise.as_deref().map_or("127.0.0.1", str::trim);
-    let masters = server_addresses(host, "--master-port", master_port, Redundancy::of(paths.len()).masters)?;
-    let chunkservers = server_addresses(host, "--chunkserver-port", chunkserver_port, paths.len())?;
+    let host = flags.advertise.as_deref().map_or("127.0.0.1", str::trim);
+    let masters =
+        server_addresses(host, "--master-port", flags.master_port, Redundancy::of(paths.len()).masters)?;
+    let chunkservers = server_addresses(host, "--chunkserver-port", flags.chunkserver_port, paths.len())?;
     let mut taken = BTreeSet::new();
     if let Some(twice) =
         masters.iter().chain(&chunkservers).find(|address| !taken.insert(address.listen.clone()))
@@ -131,7 +120,7 @@ pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> 
         .collect();
     Ok(SingleSettings {
         drives,
-        empty_drives,
+        empty_drives: flags.empty_drives,
         scrub_period,
         buffer_bytes,
         gateway,

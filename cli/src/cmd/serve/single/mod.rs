@@ -47,20 +47,9 @@ const POLL: Duration = Duration::from_millis(50);
 pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<()> {
     // First of all: process 1 gets no signal for which it has no handler.
     let mut signal = StopSignal::listen()?;
-    let SingleSettings {
-        drives,
-        empty_drives,
-        scrub_period,
-        buffer_bytes,
-        gateway,
-        key,
-        buckets,
-        private_buckets,
-        access_file,
-        console,
-        ignored,
-    } = single_settings(flags, Variables::new(std::env::vars_os()))?;
-    let drives = Drives::open(&drives, empty_drives)?;
+    let settings = single_settings(flags, Variables::new(std::env::vars_os()))?;
+    let SingleSettings { scrub_period, buffer_bytes, gateway, key, buckets, .. } = settings;
+    let drives = Drives::open(&settings.drives, settings.empty_drives)?;
     let (problems, reported_problems) = tokio::sync::watch::channel(drives.problems());
     let mut tokens = drives.directories().map(DataDirectory::gateway_token);
     let (log, settings_file) = (gateway.log, settings_file(top, &gateway));
@@ -68,11 +57,12 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
     // Clients that come early wait in the port's queue, instead of being refused.
     let gateway =
         BoundGateway::bind(top, own_cluster).await?.with_drives(tokens.collect(), reported_problems);
-    let access = WantedAccess::read(gateway.root(), private_buckets, access_file.as_deref())?;
+    let access =
+        WantedAccess::read(gateway.root(), settings.private_buckets, settings.access_file.as_deref())?;
     let s3 = gateway.address()?;
     drives.announce(s3)?;
     drives.log_problems();
-    for setting in ignored {
+    for setting in settings.ignored {
         tracing::warn!(name = setting.name, "ignoring a setting: {}", setting.advice);
     }
     for drive in &drives.usable {
@@ -104,7 +94,7 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
             fs.close().await;
         }
         // S3 must not depend on the web UI, whose port may be taken.
-        if let Some(wanted) = console
+        if let Some(wanted) = settings.console
             && let Err(error) =
                 Box::pin(console::start(wanted, gateway.config(), &web_ui, stop.clone())).await
         {
