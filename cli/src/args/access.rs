@@ -42,7 +42,7 @@ pub(crate) struct Login {
 
 const LOGOUT_HELP: &str = "\
 Removes the token for --masters, or that of the last login, from ~/.config/gfs/token or from the file of --token-file. \
-Copies of it stay valid: `gfs user remove` ends a token.";
+Copies of it stay valid: `gfs user remove` revokes a token.";
 
 #[derive(Args, Debug)]
 #[command(after_help = LOGOUT_HELP)]
@@ -62,11 +62,11 @@ pub(crate) enum User {
     List(Plain),
     /// Change when a user's token expires
     Renew(UserRenew),
-    /// Refuse a user's token and S3 keys until `gfs user enable`, and end its sessions and share links
+    /// Refuse a user's token and S3 keys until `gfs user enable`, end its sessions, and revoke its share links
     Disable(UserName),
     /// Accept the token and S3 keys of a disabled user again
     Enable(UserName),
-    /// Remove a user: its token ends with its next call
+    /// Remove a user: its token is refused from its next call on
     Remove(UserRemove),
 }
 
@@ -83,7 +83,7 @@ Examples:
   gfs user add carol --expires 90d
   gfs user add web --host --root --directory /sites/web
   (umask 077; gfs user add nightly --backup > nightly.token)
-  gfs user add alice --replace               a new token; the old one ends";
+  gfs user add alice --replace               a new token; the old one is revoked";
 
 #[derive(Args, Debug)]
 #[command(after_help = USER_ADD_HELP)]
@@ -129,7 +129,7 @@ pub(crate) struct UserAdd {
     /// When the token expires: a time such as 90d, a date in UTC, or never
     #[arg(long, value_name = "WHEN", value_parser = Expiry::parse)]
     pub(crate) expires: Option<Expiry>,
-    /// If the user exists, give it a new token, and end the old one
+    /// If the user exists, give it a new token, and revoke the old one
     #[arg(long)]
     pub(crate) replace: bool,
     #[command(flatten)]
@@ -181,7 +181,7 @@ pub(crate) enum InvitedRole {
 
 const INVITE_HELP: &str = "\
 An invitation lets servers join for 24 hours. Each needs it only for its first start. `gfs access end-invitations` \
-ends all invitations early.
+revokes all invitations early.
 
 Examples:
   gfs invite chunkserver
@@ -204,27 +204,27 @@ pub(crate) enum Access {
     Export(AccessExport),
     /// Make users, keys, policies and buckets as an access file describes them
     Apply(AccessApply),
-    /// Allow share links, or end all of them and refuse new ones
+    /// Allow share links, or revoke all of them and refuse new ones
     ShareLinks(AccessShareLinks),
     /// Give an unsecured cluster its keys, so that it can be secured
     Prepare(AccessPrepare),
     /// Show whether the cluster is secured, and who still comes without credentials
     Status(Plain),
     /// Secure the cluster: require authentication, by mTLS for servers and by tokens for clients
-    #[command(visible_alias = "secure")]
+    #[command(name = "secure", visible_alias = "close")]
     Close(AccessSecure),
     /// Serve everybody again; certificates and tokens stay
-    #[command(visible_alias = "unsecure")]
+    #[command(name = "unsecure", visible_alias = "open")]
     Open(Plain),
     /// Choose whether file data between clients and chunkservers is encrypted
     Data(AccessData),
     /// Invalidate all chunk access tokens at once
-    #[command(visible_alias = "rotate-chunk-tokens")]
+    #[command(name = "rotate-chunk-tokens", visible_alias = "renew-passes")]
     RenewPasses(Plain),
-    /// End all invitations, and the certificates of chunkservers that have not joined
+    /// Revoke all invitations, and the certificates of chunkservers that have not joined
     EndInvitations(Plain),
     /// Rotate the cluster's certificate authority (CA)
-    #[command(visible_alias = "rotate-ca")]
+    #[command(name = "rotate-ca", visible_alias = "renew-ca")]
     RenewCa(AccessRotateCa),
     /// Print the cluster's CA certificate as PEM, for Prometheus and S3 clients
     Ca(Plain),
@@ -257,7 +257,7 @@ pub(crate) struct AccessWho {
 pub(crate) enum Switch {
     /// Users can make share links, as in a new cluster
     On,
-    /// All share links end for good, and nobody can make one
+    /// All share links are revoked for good, and nobody can make one
     Off,
 }
 
@@ -327,7 +327,7 @@ pub(crate) struct AccessData {
 
 const ROTATE_CA_HELP: &str = "\
 Adds a new CA. Servers fetch certificates of it, and clients add it to their token files. The old one counts until \
---finish, or for 30 days. --finish waits for running programs, and ends all invitations. It is refused while a user has \
+--finish, or for 30 days. --finish waits for running programs, and revokes all invitations. It is refused while a user has \
 not used its token since the rotation began: any command with that token is enough.
 
 Examples:

@@ -12,7 +12,7 @@ Everything that was acknowledged before the command is in the backup. Clients go
 
 The backup of a prepared or secured cluster contains its keys. It must be encrypted: `gfs backup-key` makes the key.
 
-Each metadata volume gets one more file, FILE.volume-N with the number that `gfs volume list` shows. If a volume is silent, the \
+Each metadata volume gets one more file, FILE.volume-N with the number that `gfs volume list` shows. If a volume does not respond, the \
 command writes the other files, and fails. The standard output holds only one backup, so with volumes - needs --volume.
 
 Examples:
@@ -84,7 +84,7 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "ADDR")]
     pub(crate) listen: String,
     /// Secure the cluster. If the backup has no keys it gets new ones, and its chunkservers need an invitation
-    #[arg(long, visible_alias = "secured")]
+    #[arg(long = "secured", visible_alias = "closed")]
     pub(crate) closed: bool,
     /// For a metadata volume: masters of the root group [default: those in the invitation, or in the backup] [env: GFS_MASTERS]
     #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]

@@ -85,7 +85,7 @@ pub(crate) struct Calls {
     #[arg(required = true, value_name = "DIR")]
     pub(crate) paths: Vec<PathBuf>,
     /// Only the calls of this operation
-    #[arg(long, visible_alias = "trace", value_name = "TRACE_ID")]
+    #[arg(long = "trace", visible_alias = "trail", value_name = "TRACE_ID")]
     pub(crate) trail: Option<TraceId>,
     /// Only calls that name this chunk, such as c17
     #[arg(long, value_name = "HANDLE", value_parser = parse_handle)]
@@ -128,8 +128,8 @@ pub(crate) enum DebugCommand {
 
 const BUNDLE_HELP: &str = "\
 The file has no secrets, and no names of files or users. It has the addresses, racks and data directories of the \
-servers: read it before you send it. It is written even if the cluster has no leader, and names the servers that were \
-silent.
+servers: read it before you send it. It is written even if the cluster has no leader, and names the servers that did \
+not respond.
 
 Example:
   gfs debug bundle";

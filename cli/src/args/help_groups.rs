@@ -21,7 +21,7 @@ pub(super) const GROUPS: [Group; 6] = [
     Group {
         heading: "Cluster",
         commands: &[
-            "cluster", "page", "top", "notify", "df", "fsck", "chunks", "backup", "backup-key", "restore", "standby",
+            "cluster", "ui", "top", "notify", "df", "fsck", "chunks", "backup", "backup-key", "restore", "standby",
             "volume",
         ],
     },

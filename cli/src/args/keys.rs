@@ -88,7 +88,7 @@ impl KeyCreate {
 
 const KEY_CHANGE_HELP: &str = "\
 New rights or a new policy replace all former ones, in one step. The id, the user and the date stay. Gateways follow within five seconds.
-A new secret ends the presigned URLs of the old one.
+A new secret invalidates the presigned URLs of the old one.
 
 Examples:
   gfs key change backup --policy readwrite.json

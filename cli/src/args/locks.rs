@@ -57,7 +57,7 @@ Examples:
 pub(crate) struct Locks {
     /// Only this file, or the files below this directory
     pub(crate) path: Option<String>,
-    /// End the holder with this session: it loses all its locks and its unsaved writes. Only for administrators
+    /// Evict the holder with this session: it loses all its locks and its unsaved writes. Only for administrators
     #[arg(long, value_name = "SESSION", value_parser = parse_session, conflicts_with = "path")]
     pub(crate) end: Option<ClientId>,
     #[command(flatten)]

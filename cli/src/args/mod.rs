@@ -181,7 +181,7 @@ pub(crate) enum Command {
     /// Mount the cluster as a file system
     Mount(Mount),
     /// Serve the web UI, to see and manage the cluster in a browser
-    #[command(visible_alias = "ui")]
+    #[command(name = "ui", visible_alias = "page")]
     Page(WebUi),
     /// List a directory
     Ls(Ls),
@@ -232,7 +232,7 @@ pub(crate) enum Command {
     Trash(Trash),
     /// Run a command while holding a lock that excludes all hosts
     Lock(Lock),
-    /// Show who holds and who waits for locks, or end a holder
+    /// Show who holds and who waits for locks, or evict a holder
     Locks(Locks),
     /// Show the chunks of a file: handles, versions, replicas
     Chunks(Chunks),
@@ -368,19 +368,19 @@ mod tests {
             help_groups::with_grouped_help(Cli::command()).try_get_matches_from(line.split_whitespace())
         };
         for (before, name, alias, after) in [
-            ("", "page", "ui", "--listen :7080"),
+            ("", "ui", "page", "--listen :7080"),
             ("", "slow", "trace", "5f0c9a31d27be846"),
-            ("access", "close", "secure", "--anyway"),
-            ("access", "open", "unsecure", ""),
-            ("access", "renew-ca", "rotate-ca", "--finish"),
-            ("access", "renew-passes", "rotate-chunk-tokens", ""),
+            ("access", "secure", "close", "--anyway"),
+            ("access", "unsecure", "open", ""),
+            ("access", "rotate-ca", "renew-ca", "--finish"),
+            ("access", "rotate-chunk-tokens", "renew-passes", ""),
             ("server", "drain", "decommission", "s4"),
-            ("calls", "--trail", "--trace", "5f0c9a31d27be846 logs"),
-            ("dev", "--page", "--ui", "0"),
-            ("dev", "--closed", "--secured", ""),
-            ("master", "--closed", "--secured", "--bootstrap"),
-            ("master create", "--closed", "--secured", "--data m --listen a:1"),
-            ("restore", "--closed", "--secured", "backup --data m --listen a:1"),
+            ("calls", "--trace", "--trail", "5f0c9a31d27be846 logs"),
+            ("dev", "--ui", "--page", "0"),
+            ("dev", "--secured", "--closed", ""),
+            ("master", "--secured", "--closed", "--bootstrap"),
+            ("master create", "--secured", "--closed", "--data m --listen a:1"),
+            ("restore", "--secured", "--closed", "backup --data m --listen a:1"),
         ] {
             let [by_name, by_alias] = [name, alias].map(|word| {
                 let matches = matches(format!("gfs {before} {word} {after}")).unwrap();

@@ -8,7 +8,7 @@ use super::ClientSettings;
 pub(crate) enum Share {
     /// List share links
     List(ShareList),
-    /// End share links for good
+    /// Revoke share links for good
     Revoke(ShareRevoke),
 }
 

@@ -25,7 +25,7 @@ const LIST_HELP: &str = "\
 A volume is `new` until its first master has answered, then `serving`, and `leaving` while `gfs volume remove --lost` runs. \
 It is `unlisted` if chunkservers know it and the root group does not: see `gfs volume attach`.
 
-The figures are those of a volume's last answer. The exit code is 0 also if a volume is silent.";
+The figures are those of a volume's last answer. The exit code is 0 also if a volume does not respond.";
 
 #[derive(Args, Debug)]
 #[command(after_help = LIST_HELP)]

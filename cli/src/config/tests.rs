@@ -76,7 +76,7 @@ fn each_flag_of_a_program_can_be_set_in_its_file() {
         "masters" | "join" | "listen" | "advertise" => "'a:1'",
         "timeout" | "trash" | "scrub-period" | "abandoned" => "'7d'",
         "chunk-size" | "buffer" | "call-log" | "memory" => "'64MiB'",
-        "json" | "closed" | "bootstrap" | "shadow" | "add-disks" | "audit-reads" | "disks-encrypted" => {
+        "json" | "secured" | "bootstrap" | "shadow" | "add-disks" | "audit-reads" | "disks-encrypted" => {
             "true"
         }
         "read-from" => "'leader'",

@@ -161,8 +161,8 @@ impl SettingsFile {
     }
 
     fn add_setting(&mut self, key: String, value: &DeValue<'_>, line: usize) -> Result<()> {
-        // Like the flag --closed, the setting has an alias.
-        let key = if key == "secured" { "closed".to_owned() } else { key };
+        // Like the flag --secured, the setting has an alias.
+        let key = if key == "closed" { "secured".to_owned() } else { key };
         let texts = match value.as_array() {
             Some(items) => items.iter().map(|item| value_as_text(item.get_ref())).collect(),
             None => value_as_text(value).map(|text| vec![text]),

@@ -10,7 +10,7 @@ use gfs_proto::trace::{self, Failure, Timing};
 use crate::exit::{self, PartialFailure, print_to_stderr};
 
 /// Commands that run until they are stopped, or only watch. What they wait for is no news.
-const WITHOUT_TRACE: [&str; 7] = ["mount", "lock", "top", "notify", "page", "slow", "watch-chunkserver"];
+const WITHOUT_TRACE: [&str; 7] = ["mount", "lock", "top", "notify", "ui", "slow", "watch-chunkserver"];
 /// A command on a terminal says that it was slow if it took this long, and one of its calls took that long.
 const SLOW_COMMAND: Duration = Duration::from_secs(1);
 const SLOW_CALL: Duration = Duration::from_millis(250);

@@ -25,7 +25,7 @@ pub(crate) enum Server {
 
 const REVOKE_HELP: &str = "\
 The server can't take part any more, and the others replace its replicas when it counts as lost. Earlier invitations \
-for chunkservers end; with a new one the server can come back. Revoke a server before you forget it.
+for chunkservers are revoked too; with a new one the server can come back. Revoke a server before you forget it.
 
 Example:
   gfs server revoke s5";
@@ -74,7 +74,7 @@ pub(crate) struct ServerDrain {
 }
 
 const MAINTENANCE_HELP: &str = "\
-When a chunkserver is silent, the others replace its replicas after 10 s. During its maintenance they don't, so \
+When a chunkserver stops responding, the others replace its replicas after 10 s. During its maintenance they don't, so \
 that nothing is copied if it comes back in time. Chunks that are written meanwhile get all their replicas elsewhere.
 
 Examples:
@@ -120,7 +120,7 @@ const STOP_HELP: &str = "\
 Prints yes, or the files that could not be read or would have fewer replicas than they want. For a short stop, \
 --enough 1 asks only whether all files can still be read.
 
-Exit codes: 0 if the answer is yes, 5 if it is no, or if a metadata volume is silent.
+Exit codes: 0 if the answer is yes, 5 if it is no, or if a metadata volume does not respond.
 
 Examples:
   gfs ok-to-stop s4 --enough 2               before a restart, as in a rolling upgrade

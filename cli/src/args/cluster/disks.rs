@@ -98,7 +98,7 @@ speed while clients leave the disk alone. It shows the progress, and at the end 
 is interrupted; run the command again to follow it. Damaged blocks are repaired from other replicas.
 
 Exit codes: 0 if all these disks were verified, whatever was found; 5 if one was not, because it has failed, or its server is \
-silent or too old. `gfs fsck` says whether damage is left.
+not responding or too old. `gfs fsck` says whether damage is left.
 
 Examples:
   gfs scrub                     all disks of the cluster

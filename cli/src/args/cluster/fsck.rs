@@ -23,7 +23,7 @@ Lists every chunk that lacks a good replica, with the state of each replica. Ask
 data: `gfs chunks --verify` does. Files in the trash are not checked.
 
 Exit codes: 0 if every chunk has all its replicas, also while some are moved to another rack; 5 if some replicas are missing, which heals without help or \
-when their servers come back; 6 if a replica is damaged, or a chunk is lost or needs a decision. A metadata volume that is silent or unlisted also gives 5.
+when their servers come back; 6 if a replica is damaged, or a chunk is lost or needs a decision. A metadata volume that is unavailable or unlisted also gives 5.
 
 A chunk needs a decision if all its replicas may have lost data in a power cut that hit every server at once \
 (durability `replicated`). It can't be read until you choose the replica to keep with --accept. Data that this \

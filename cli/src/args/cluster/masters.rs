@@ -35,7 +35,7 @@ settings! {
     #[derive(Args, Debug, Default)]
     pub(crate) struct NewCluster {
         /// Secure a new cluster with authentication and TLS: let in only servers with invitations and clients with tokens
-        #[arg(long, visible_alias = "secured")]
+        #[arg(long = "secured", visible_alias = "closed")]
         pub(crate) closed: bool,
         /// Size of a chunk in a new cluster; can't change later [default: 64MiB]
         #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
@@ -97,7 +97,7 @@ pub(crate) struct MasterCreate {
 
 const LIST_HELP: &str = "\
 A master with a long id has a short name, from the last four digits: m1987924314379 is m-4379. Commands take both, and --json \
-shows both. The masters of volumes follow those of the root group; the exit code is 5 if a volume is silent.";
+shows both. The masters of volumes follow those of the root group; the exit code is 5 if a volume does not respond.";
 
 #[derive(Args, Debug)]
 #[command(after_help = LIST_HELP)]

@@ -42,7 +42,7 @@ pub(crate) struct ClusterSet {
     /// Whether the cluster stays at its version although all masters know a newer one
     #[arg(long, value_name = "true|false", value_parser = parse_switch)]
     pub(crate) hold_version: Option<bool>,
-    /// How long a chunkserver may be silent before its replicas are replaced: 10s in a new cluster
+    /// How long a chunkserver may send no heartbeats before its replicas are replaced: 10s in a new cluster
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) lost_after: Option<Duration>,
     /// Bytes per second that each chunkserver may send, and receive, to replace and move replicas: 100MB in a

@@ -45,10 +45,10 @@ pub(crate) struct Dev {
     #[arg(long, value_name = "PORT")]
     pub(crate) s3: Option<u16>,
     /// Port of the web UI; 0 for none [default: a free one]
-    #[arg(long, value_name = "PORT", visible_alias = "ui")]
+    #[arg(long = "ui", value_name = "PORT", visible_alias = "page")]
     pub(crate) page: Option<u16>,
     /// Secure a new cluster with authentication and TLS; DIR/token is the token of an administrator
-    #[arg(long, visible_alias = "secured")]
+    #[arg(long = "secured", visible_alias = "closed")]
     pub(crate) closed: bool,
     /// Restart a server that dies
     #[arg(long)]
