@@ -40,14 +40,9 @@ fn clusters(data: &[u8]) {
                 text.contains("chunkservers: ") && df::describe_totals(&status.servers).contains(" alive; ")
             );
             // The number is null until the leader has counted the chunks.
-            assert_eq!(json["chunks_below_goal"].is_null(), !status.counted);
-            for (server, shown) in status
-                .servers
-                .iter()
-                .zip(json["chunkservers"].as_array().into_iter().flatten())
-                .take(SERVERS_MAX)
-            {
-                assert_eq!(shown["server"], server.id);
+            assert_eq!(json.core.chunks_below_goal.is_none(), !status.counted);
+            for (server, shown) in status.servers.iter().zip(&json.core.chunkservers).take(SERVERS_MAX) {
+                assert_eq!(shown.server.id, server.id);
             }
         }
         _ => fsck::fuzz::fuzz_page(from, &CheckChunksReply::decode(dice.rest()).unwrap_or_default()),

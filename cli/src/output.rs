@@ -1,5 +1,7 @@
 //! Prints the results of commands, and the progress of long ones.
 
+pub(crate) mod results;
+
 use std::io::{Read, Write};
 use std::time::Duration;
 
@@ -71,24 +73,32 @@ pub(crate) fn print_above_progress<T>(print: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Prints a value: as a line of JSON, or as `text`.
+/// Prints a value: as a line of JSON with sorted keys, or as `text`.
 pub(crate) fn print_value(
     is_json: bool,
     value: &impl Serialize,
     text: impl FnOnce() -> String,
 ) -> Result<()> {
-    if is_json {
-        return print_json(value);
-    }
-    let text = text();
-    if !text.is_empty() {
-        print_line(&text)?;
-    }
-    Ok(())
+    if is_json { print_json(value) } else { print_unsorted(false, value, text) }
+}
+
+/// Like [`print_value`], but the keys keep the order of the fields.
+pub(crate) fn print_unsorted(
+    is_json: bool,
+    value: &impl Serialize,
+    text: impl FnOnce() -> String,
+) -> Result<()> {
+    let line = if is_json { serde_json::to_string(value)? } else { text() };
+    if line.is_empty() { Ok(()) } else { print_line(&line) }
 }
 
 pub(crate) fn print_json(value: &impl Serialize) -> Result<()> {
-    print_line(&serde_json::to_string(value)?)
+    print_line(&to_sorted_json(value)?)
+}
+
+/// A `Value` sorts its keys. Of two fields with the same name, it keeps the later one.
+pub(crate) fn to_sorted_json(value: &impl Serialize) -> serde_json::Result<String> {
+    Ok(serde_json::to_value(value)?.to_string())
 }
 
 /// Prints a line. A closed pipe is an error here; `println!` would panic.

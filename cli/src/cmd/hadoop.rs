@@ -13,7 +13,7 @@ pub(crate) async fn print_config(session: &Session, args: &HadoopConfig) -> Resu
     let members = session.fs.admin().leader().await?.members;
     let masters: Vec<&str> = members.iter().filter(|one| one.voter).map(|one| one.address.as_str()).collect();
     let settings = settings(&args.name, &masters);
-    session.print(&settings, || if args.xml { as_xml(&settings) } else { for_spark(&settings) })
+    session.print_unsorted(&settings, || if args.xml { as_xml(&settings) } else { for_spark(&settings) })
 }
 
 /// Both classes are named: Spark misses the jar's service file with `--jars`, and `FileContext` reads none.

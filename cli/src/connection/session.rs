@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::args::{ClientSettings, TopSettings};
 use crate::connection::{command_trace, master_certificate, quorum_advice};
 use crate::exit::usage_error;
-use crate::output::print_value;
+use crate::output::{print_unsorted, print_value};
 use crate::{args, config};
 
 /// A user command's connection and output format.
@@ -92,9 +92,14 @@ impl Session {
         tokio::join!(explained, self.fs.close()).0
     }
 
-    /// Prints a value: as a line of JSON, or as `text`.
+    /// Prints a value: as a line of JSON with sorted keys, or as `text`.
     pub(crate) fn print(&self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<()> {
         print_value(self.json, value, text)
+    }
+
+    /// Like [`Self::print`], but the keys keep the order of the fields.
+    pub(crate) fn print_unsorted(&self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<()> {
+        print_unsorted(self.json, value, text)
     }
 }
 

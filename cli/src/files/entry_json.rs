@@ -2,96 +2,42 @@
 
 use anyhow::Result;
 use gfs_client::fs::{Attributes, Error, Gfs, Kind, VersionId, Versioning};
-use serde::Serialize;
-use serde_json::Value;
+use gfs_output::Entry;
 
 use crate::connection::session::Session;
 use crate::values::date::to_unix_ms;
 use crate::values::retention::{lock_as_json, retention_as_json};
 
-#[derive(Serialize, Debug)]
-pub(crate) struct EntryJson<'a> {
-    path: &'a str,
-    kind: &'static str,
-    id: u64,
-    /// The length of a file; `null` if it can't be read.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    bytes: Option<Option<u64>>,
-    /// Only shown for files.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    replication: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    chunks: Option<u32>,
-    created_ms: u64,
-    modified_ms: u64,
-    changed_ms: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    accessed_ms: Option<u64>,
-    /// The mode in octal digits.
-    mode: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    owner: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    group: Option<u32>,
-    links: u32,
-    change: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    target: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    device: Option<(u32, u32)>,
-    /// The number of the entry's volume.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    volume: Option<u32>,
-    /// Whether this stands in for the top directory of a volume that did not answer.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    stub: bool,
-    /// Of a directory that has the setting.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    versions: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lock: Option<Value>,
-    /// Of a file that got its name while versions were on.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    retention: Option<Value>,
-    /// Only shown for files in a locked directory.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    legal_hold: Option<bool>,
-}
-
-impl<'a> EntryJson<'a> {
-    /// Describes an entry. `measured` says whether the command has asked the chunkservers for the file's length.
-    /// If it has and the length is still unknown, the JSON shows `null`.
-    pub(crate) fn new(path: &'a str, entry: &'a Attributes, measured: bool) -> Self {
-        let is_file = entry.is_file();
-        let has_length = !entry.is_directory() && (entry.length.is_some() || (is_file && measured));
-        Self {
-            path,
-            kind: kind_name(entry.kind),
-            id: entry.id.raw(),
-            bytes: has_length.then_some(entry.length),
-            replication: entry.replication.filter(|_| is_file),
-            chunks: is_file.then_some(entry.chunk_count),
-            created_ms: to_unix_ms(entry.created),
-            modified_ms: to_unix_ms(entry.modified),
-            changed_ms: to_unix_ms(entry.changed),
-            accessed_ms: entry.accessed.map(to_unix_ms),
-            mode: octal_mode(entry),
-            owner: entry.owner,
-            group: entry.group,
-            links: entry.links,
-            change: entry.change,
-            target: entry.is_symlink().then_some(&entry.target),
-            device: entry.device,
-            volume: Some(entry.volume()).filter(|number| *number != 0),
-            stub: entry.is_stub,
-            versions: (entry.versioning != Versioning::Off).then(|| entry.versioning.to_string()),
-            lock: entry.object_lock.map(lock_as_json),
-            version: (entry.version_id != VersionId::Null).then(|| entry.version_id.to_string()),
-            retention: entry.retention.map(retention_as_json),
-            legal_hold: entry.is_immutable.then_some(entry.legal_hold == Some(true)),
-        }
+/// Describes an entry. `measured` says whether the command has asked the chunkservers for the file's length.
+/// If it has and the length is still unknown, the JSON shows `null`.
+pub(crate) fn entry_as_json(path: &str, entry: &Attributes, measured: bool) -> Entry {
+    let is_file = entry.is_file();
+    let has_length = !entry.is_directory() && (entry.length.is_some() || (is_file && measured));
+    Entry {
+        path: path.to_owned(),
+        kind: kind_name(entry.kind).to_owned(),
+        id: entry.id.raw(),
+        bytes: has_length.then_some(entry.length),
+        replication: entry.replication.filter(|_| is_file),
+        chunks: is_file.then_some(entry.chunk_count),
+        created_ms: to_unix_ms(entry.created),
+        modified_ms: to_unix_ms(entry.modified),
+        changed_ms: to_unix_ms(entry.changed),
+        accessed_ms: entry.accessed.map(to_unix_ms),
+        mode: octal_mode(entry),
+        owner: entry.owner,
+        group: entry.group,
+        links: entry.links,
+        change: entry.change,
+        target: entry.is_symlink().then(|| entry.target.clone()),
+        device: entry.device,
+        volume: Some(entry.volume()).filter(|number| *number != 0),
+        stub: entry.is_stub,
+        versions: (entry.versioning != Versioning::Off).then(|| entry.versioning.to_string()),
+        lock: entry.object_lock.map(lock_as_json),
+        version: (entry.version_id != VersionId::Null).then(|| entry.version_id.to_string()),
+        retention: entry.retention.map(retention_as_json),
+        legal_hold: entry.is_immutable.then_some(entry.legal_hold == Some(true)),
     }
 }
 
@@ -138,5 +84,5 @@ pub(crate) fn octal_mode(entry: &Attributes) -> String {
 }
 
 pub(crate) fn print_if_json(session: &Session, path: &str, entry: &Attributes) -> Result<()> {
-    session.print(&EntryJson::new(path, entry, false), String::new)
+    session.print_unsorted(&entry_as_json(path, entry, false), String::new)
 }

@@ -3,7 +3,6 @@
 use std::time::{Duration, SystemTime};
 
 use gfs_client::fs::{Attributes, DefaultRetention, ObjectLock, Retention, RetentionMode};
-use serde_json::{Value, json};
 
 use crate::values::date::{TimeArgument, parse_date, show_date, to_unix_ms};
 use crate::values::units::{parse_unambiguous_duration, show_duration};
@@ -75,17 +74,17 @@ pub(crate) fn protection_in_words(file: &Attributes) -> Option<String> {
     Some(retention.into_iter().chain(hold).collect::<Vec<_>>().join(", ")).filter(|words| !words.is_empty())
 }
 
-pub(crate) fn retention_as_json(retention: Retention) -> Value {
-    json!({"mode": retention.mode.to_string(), "until_ms": to_unix_ms(retention.until)})
+pub(crate) fn retention_as_json(retention: Retention) -> gfs_output::Retention {
+    gfs_output::Retention { mode: retention.mode.to_string(), until_ms: to_unix_ms(retention.until) }
 }
 
-pub(crate) fn lock_as_json(lock: ObjectLock) -> Value {
+pub(crate) fn lock_as_json(lock: ObjectLock) -> gfs_output::Lock {
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    json!({
-        "mode": lock.default.map(|default| default.mode.to_string()),
-        "retention_ms": lock.default.map(|default| ms(default.period)),
-        "longest_retention_ms": lock.longest.map(ms),
-    })
+    gfs_output::Lock {
+        mode: lock.default.map(|default| default.mode.to_string()),
+        retention_ms: lock.default.map(|default| ms(default.period)),
+        longest_retention_ms: lock.longest.map(ms),
+    }
 }
 
 #[cfg(test)]

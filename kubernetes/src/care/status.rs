@@ -1,9 +1,11 @@
 //! What the leader knows about the cluster: the fields of `gfs cluster status --json` that decisions need.
 
-use serde::Deserialize;
+use std::ops::{Deref, DerefMut};
+
+use gfs_output::ClusterStatus;
 
 use crate::error::Result;
-use crate::gfs::Gfs;
+use crate::gfs::{Gfs, GfsError};
 use crate::release::{Release, Role};
 
 /// A chunkserver that has been silent for this long is not just restarting, and the leader has counted what it lacks.
@@ -11,61 +13,66 @@ const LONG_SILENCE_MS: u64 = 30_000;
 /// A follower of a busy leader is never exactly 0 entries behind. It applies this many within a second.
 const LAG_MAX: u64 = 1000;
 
-#[derive(Clone, Debug, Deserialize)]
+/// A [`ClusterStatus`] of a leader that is new enough to report its version.
+#[derive(Clone, Debug)]
 pub(super) struct Status {
     pub(super) masters: Vec<Master>,
     pub(super) chunkservers: Vec<Chunkserver>,
-    /// `None` while the leader counts.
     pub(super) chunks_below_goal: Option<u64>,
     pub(super) min_replicas: u32,
     pub(super) version: u32,
-    /// The newest cluster version that the leader's program knows.
     pub(super) version_known: u32,
     pub(super) version_held: bool,
 }
 
-#[derive(Clone, Debug, Deserialize)]
-pub(super) struct Master {
-    pub(super) id: u64,
-    pub(super) address: String,
-    /// `master` if it votes.
-    pub(super) role: String,
-    pub(super) leader: bool,
-    /// `None` if it is silent.
-    pub(super) lag: Option<u64>,
+#[derive(Clone, Debug)]
+pub(super) struct InPod<T> {
+    pub(super) server: T,
     /// The number of its pod; `None` for a server outside the release.
-    #[serde(skip)]
     pub(super) ordinal: Option<u32>,
 }
 
-#[derive(Clone, Default, Debug, Deserialize)]
-pub(super) struct Chunkserver {
-    #[serde(rename = "server")]
-    pub(super) id: u64,
-    pub(super) address: String,
-    #[serde(default)]
-    pub(super) rack: String,
-    pub(super) alive: bool,
-    /// `None` if this leader has never heard from it.
-    pub(super) last_heartbeat_ms: Option<u64>,
-    pub(super) draining: bool,
-    pub(super) chunks_left: Option<u64>,
-    pub(super) drain_waits_for: Option<String>,
-    pub(super) maintenance_ms: Option<u64>,
-    #[serde(skip)]
-    pub(super) ordinal: Option<u32>,
+pub(super) type Master = InPod<gfs_output::Master>;
+pub(super) type Chunkserver = InPod<gfs_output::Chunkserver>;
+
+impl<T> Deref for InPod<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.server
+    }
+}
+
+impl<T> DerefMut for InPod<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.server
+    }
 }
 
 impl Status {
     pub(super) async fn read(gfs: &Gfs, release: &Release) -> Result<Self> {
-        let mut status: Self = gfs.one(&["cluster", "status"]).await?;
-        for master in &mut status.masters {
-            master.ordinal = release.ordinal_of_address(Role::Master, &master.address);
-        }
-        for server in &mut status.chunkservers {
-            server.ordinal = release.ordinal_of_address(Role::Chunkserver, &server.address);
-        }
-        Ok(status)
+        let status = Self::new(gfs.one(&["cluster", "status"]).await?, release);
+        Ok(status.ok_or_else(|| GfsError::NotUnderstood { command: "gfs cluster status".to_owned() })?)
+    }
+
+    fn new(status: ClusterStatus, release: &Release) -> Option<Self> {
+        let masters = status.masters.into_iter().map(|server| InPod {
+            ordinal: release.ordinal_of_address(Role::Master, &server.address),
+            server,
+        });
+        let chunkservers = status.chunkservers.into_iter().map(|server| InPod {
+            ordinal: release.ordinal_of_address(Role::Chunkserver, &server.address),
+            server,
+        });
+        Some(Self {
+            masters: masters.collect(),
+            chunkservers: chunkservers.collect(),
+            chunks_below_goal: status.chunks_below_goal,
+            min_replicas: status.min_replicas?,
+            version: status.version?,
+            version_known: status.version_known?,
+            version_held: status.version_held?,
+        })
     }
 
     /// Whether each chunk has all the replicas that its file wants.

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::Deserialize;
+use gfs_output::{EndangeredFile, StopCheck};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -33,17 +33,6 @@ const RACK_TIMEOUT: Duration = Duration::from_secs(10);
 const NAMED_FILES_MAX: usize = 3;
 const PATH_CHARACTERS_MAX: usize = 150;
 
-#[derive(Deserialize)]
-struct Reply {
-    ok: bool,
-    files: Vec<File>,
-}
-
-#[derive(Deserialize)]
-struct File {
-    path: Option<String>,
-}
-
 /// Why the server must not stop, if it must not.
 pub(super) async fn ask(gfs: &Gfs, server: u64, keep_replicas: u32) -> Result<Option<String>> {
     if keep_replicas == 0 {
@@ -54,8 +43,8 @@ pub(super) async fn ask(gfs: &Gfs, server: u64, keep_replicas: u32) -> Result<Op
     Ok(describe(&output.one()?, server, keep_replicas))
 }
 
-fn describe(reply: &Reply, server: u64, keep_replicas: u32) -> Option<String> {
-    let name = |file: &File| match &file.path {
+fn describe(reply: &StopCheck, server: u64, keep_replicas: u32) -> Option<String> {
+    let name = |file: &EndangeredFile| match &file.path {
         Some(path) => format!("{:?}", path.chars().take(PATH_CHARACTERS_MAX).collect::<String>()),
         None => "a file in the trash".to_owned(),
     };
@@ -186,7 +175,7 @@ async fn may_stop(gfs: &Gfs, servers: &[u64], keep_replicas: u32, flags: &[&str]
     let mut command = vec!["ok-to-stop", "--enough", &enough];
     command.extend_from_slice(flags);
     command.extend(names.iter().map(String::as_str));
-    let reply: Reply = gfs.output(&command).await?.one()?;
+    let reply: StopCheck = gfs.output(&command).await?.one()?;
     Ok(reply.ok)
 }
 

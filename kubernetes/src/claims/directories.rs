@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
+use gfs_output::{Entry, Quota};
 use serde_json::Value;
 
 use super::layout::{Home, Kind, Name, ROOT, UNFINISHED};
@@ -12,12 +12,6 @@ use crate::gfs::{Exit, Gfs, IfFound};
 /// Enough for millions of files, and for the wait until another large snapshot ends. The masters go on with a snapshot
 /// whose command has ended, so the next attempt finds it.
 const COPY_TIME_MAX: Duration = Duration::from_secs(3600);
-
-#[derive(Deserialize)]
-struct Entry {
-    path: String,
-    created_ms: u64,
-}
 
 /// What Kubernetes wants to know about a snapshot.
 pub(super) struct SnapshotFacts {
@@ -95,13 +89,8 @@ pub(super) async fn list_unfinished(gfs: &Gfs) -> Result<Vec<Name>> {
 }
 
 pub(super) async fn describe_snapshot(gfs: &Gfs, name: &Name) -> Result<SnapshotFacts> {
-    #[derive(Deserialize)]
-    struct Settings {
-        max_bytes: Option<u64>,
-        bytes: u64,
-    }
     let data = name.finished().data();
     let entry: Entry = gfs.one(&["stat", &data]).await.if_found()?.ok_or_else(|| missing(name))?;
-    let settings: Settings = gfs.one(&["set", &data]).await?;
-    Ok(SnapshotFacts { created_ms: entry.created_ms, bytes: settings.max_bytes.unwrap_or(settings.bytes) })
+    let quota: Quota = gfs.one(&["set", &data]).await?;
+    Ok(SnapshotFacts { created_ms: entry.created_ms, bytes: quota.max_bytes.unwrap_or(quota.bytes) })
 }

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gfs_output::{NewUser, User};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::DeleteParams;
-use serde::Deserialize;
 
 use super::api::Collection;
 use super::layout::{Kind, Name};
@@ -23,29 +23,20 @@ pub(super) async fn list_secrets(context: &Context) -> Result<BTreeSet<Name>> {
 }
 
 pub(super) async fn list_users(context: &Context) -> Result<BTreeSet<Name>> {
-    #[derive(Deserialize)]
-    struct User {
-        user: String,
-        directory: Option<String>,
-    }
     let users = context.gfs.all::<User>(&["user", "list"]).await?;
     let name_of = |user: User| {
-        Name::parse(Kind::Volume, &user.user).filter(|name| user.directory == Some(name.finished().data()))
+        Name::parse(Kind::Volume, &user.user?).filter(|name| user.directory == Some(name.finished().data()))
     };
     Ok(users.into_iter().filter_map(name_of).collect())
 }
 
 /// Ends an earlier token, so running mounts of the volume lose their access.
 pub(super) async fn give(context: &Context, name: &Name) -> Result<()> {
-    #[derive(Deserialize)]
-    struct Added {
-        token: String,
-    }
     // This fails if the Secret is somebody else's, before the earlier token has ended.
     Box::pin(secrets::read(&context.client, &context.release, name.as_str())).await?;
     let data = name.finished().data();
     let words = ["user", "add", name.as_str(), "--host", "--root", "--directory", &data, "--replace"];
-    let added: Added = context.gfs.one(&words).await?;
+    let added: NewUser = context.gfs.one(&words).await?;
     let (client, release, data) = (&context.client, &context.release, [("token", added.token.as_str())]);
     Box::pin(secrets::save(client, release, name.as_str(), secrets::VOLUME, BTreeMap::new(), &data)).await?;
     Ok(())

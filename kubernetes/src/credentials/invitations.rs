@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gfs_output::Invitation;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
-use serde::Deserialize;
 use tokio::time::Instant;
 
 use crate::disk::Content;
@@ -21,11 +21,6 @@ const RESTART_TIME: SignedDuration = SignedDuration::from_secs(30);
 /// An invitation lasts a day, but operators can end it unnoticed. More frequent ones would push theirs out of the
 /// masters' list.
 const RENEW_AFTER: Duration = Duration::from_secs(300);
-
-#[derive(Deserialize)]
-struct Invitation {
-    invitation: String,
-}
 
 /// What this leader has last written into the Secret of a role.
 struct Written {

@@ -6,11 +6,11 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
+use gfs_output::{Authority, ListedMaster};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use kube::api::{ListParams, PostParams};
-use serde::Deserialize;
 
 use super::token_check;
 use crate::error::Result;
@@ -21,16 +21,6 @@ const STAMP_LABEL: &str = "gfs/renewed-for";
 /// Each takes a process and a call to Kubernetes.
 const SECRETS_MAX: u32 = 200;
 
-#[derive(Deserialize)]
-struct Authority {
-    pem: String,
-}
-
-#[derive(Deserialize)]
-struct Master {
-    address: String,
-}
-
 #[derive(Default)]
 pub(crate) struct Renewal;
 
@@ -40,7 +30,7 @@ impl Topic for Renewal {
 
     async fn tick(&mut self, context: &Context) -> Result<()> {
         let authority = context.gfs.one::<Authority>(&["access", "ca"]).await?.pem;
-        let masters = context.gfs.output(&["master", "list"]).await?.all::<Master>()?;
+        let masters = context.gfs.output(&["master", "list"]).await?.all::<ListedMaster>()?;
         // The command fails if a further group of masters is silent, but lists the others first.
         if masters.is_empty() {
             return Ok(());

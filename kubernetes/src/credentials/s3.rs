@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::Deserialize;
+use gfs_output::{ListedKey, NewKey};
 
 use crate::error::Result;
 use crate::gfs::Exit;
@@ -12,23 +12,6 @@ use crate::topic::{Context, Topic};
 
 const KEY: &str = "AWS_ACCESS_KEY_ID";
 const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
-
-#[derive(Deserialize)]
-struct ListedKey {
-    key: String,
-    rights: Vec<Right>,
-}
-
-#[derive(Deserialize)]
-struct Right {
-    path: String,
-}
-
-#[derive(Deserialize)]
-struct Key {
-    key: String,
-    secret: String,
-}
 
 #[derive(Default)]
 pub(crate) struct S3 {
@@ -68,16 +51,16 @@ async fn keep_key(context: &Context, root: &str, url: &str) -> Result<()> {
     let Context { client, release, gfs, .. } = context;
     let name = release.object("s3");
     let saved = secrets::read(client, release, &name).await?.and_then(|saved| {
-        Some(Key {
+        Some(NewKey {
             key: secrets::text(&saved, KEY)?.to_owned(),
             secret: secrets::text(&saved, SECRET)?.to_owned(),
         })
     });
     let listed = gfs.all::<ListedKey>(&["key", "list"]).await?;
-    let works = |saved: &Key| {
+    let works = |saved: &NewKey| {
         listed.iter().any(|one| one.key == saved.key && one.rights.iter().any(|right| right.path == root))
     };
-    let Key { key, secret } = match saved.filter(works) {
+    let NewKey { key, secret } = match saved.filter(works) {
         Some(saved) => saved,
         None => match gfs.one(&["key", "create", "--manage", root]).await {
             // Before 0.7.0, buckets had no settings to manage.

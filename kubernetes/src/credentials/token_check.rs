@@ -5,16 +5,10 @@
 
 use std::path::Path;
 
-use serde::Deserialize;
+use gfs_output::User;
 
 use crate::error::{Error, Result};
 use crate::gfs::{Exit, Gfs};
-
-#[derive(Deserialize)]
-struct Identity {
-    /// Missing if the cluster is unsecured, and has not taken the token.
-    kind: Option<String>,
-}
 
 pub(crate) struct Valid {
     /// Without the end of its line.
@@ -27,11 +21,11 @@ pub(crate) struct Valid {
 pub(crate) async fn check(gfs: &Gfs, copy: &Path, token: &str) -> Result<Option<Valid>> {
     let failed = || Error::io(format!("keep a token in {}", copy.display()));
     tokio::fs::write(copy, token).await.map_err(failed())?;
-    let identity = gfs.with_token_file(copy).one::<Identity>(&["whoami"]).await;
+    let identity = gfs.with_token_file(copy).one::<User>(&["whoami"]).await;
     let token = tokio::fs::read_to_string(copy).await.map_err(failed())?.trim().to_owned();
     tokio::fs::remove_file(copy).await.map_err(failed())?;
     match identity {
-        Ok(Identity { kind }) => Ok(kind.map(|kind| Valid { token, kind })),
+        Ok(User { kind, .. }) => Ok(kind.map(|kind| Valid { token, kind })),
         Err(error) if error.exit() == Some(Exit::Denied) => Ok(None),
         Err(error) => Err(error.into()),
     }

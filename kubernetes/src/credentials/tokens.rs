@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gfs_output::{Authority, ClusterStatus, NewUser};
 use kube::ResourceExt;
-use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::token_check::{self, Valid};
@@ -31,22 +31,6 @@ const ACCOUNTS: [Account; 4] = [
     Account { kind: "monitor", mounted_by: None },
     Account { kind: "backup", mounted_by: Some("backup") },
 ];
-
-#[derive(Deserialize)]
-struct Status {
-    cluster: String,
-    version: u32,
-}
-
-#[derive(Deserialize)]
-struct Authority {
-    pem: String,
-}
-
-#[derive(Deserialize)]
-struct NewUser {
-    token: String,
-}
 
 /// A token that the cluster has taken while it had this CA.
 struct Checked {
@@ -81,7 +65,7 @@ impl Tokens {
         let name = release.object(secrets::CLUSTER);
         let exists = secrets::read(client, release, &name).await?.is_some();
         if !exists || self.has_saved_cluster_with.as_deref() != Some(authority) {
-            let id = context.gfs.one::<Status>(&["cluster", "status"]).await?.cluster;
+            let id = context.gfs.one::<ClusterStatus>(&["cluster", "status"]).await?.cluster;
             let data = [("id", id.as_str()), ("ca.crt", authority)];
             secrets::save(client, release, &name, "master", BTreeMap::new(), &data).await?;
             self.has_saved_cluster_with = Some(authority.to_owned());
@@ -143,7 +127,7 @@ async fn token_for(context: &Context, account: &Account, valid: Option<Valid>) -
         Some(_) | None if account.kind != "backup" => return Ok(replace(account.kind).await?),
         Some(_) | None => {}
     }
-    if context.gfs.one::<Status>(&["cluster", "status"]).await?.version >= BACKUP_VERSION {
+    if context.gfs.one::<ClusterStatus>(&["cluster", "status"]).await?.version >= Some(BACKUP_VERSION) {
         match replace("backup").await {
             Err(error) if error.exit() == Some(Exit::Usage) => {}
             made => return Ok(made?),

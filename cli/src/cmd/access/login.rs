@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use gfs_client::fs::{AccessMode, Gfs, Identity, Token, User, UserKind};
 use gfs_client::tokens;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::args::{Login, Logout, Plain, TopSettings};
 use crate::cmd::access::user_and_invite;
@@ -15,6 +15,7 @@ use crate::connection::master_certificate;
 use crate::connection::session::Session;
 use crate::exit::{self, ErrorWithAdvice, usage_error};
 use crate::output::print_value;
+use crate::output::results::AccessResult;
 use crate::process::secret_input;
 use crate::values::local_path;
 use crate::values::owners::NameCache;
@@ -57,8 +58,7 @@ pub(crate) async fn login(top: &TopSettings, args: &Login) -> Result<()> {
     fs.close().await;
     let identity = identity?;
     save_token(&file, &token)?;
-    let mut value = identity_as_json(&identity);
-    value["file"] = json!(file.display().to_string());
+    let value = IdentityJson { file: Some(file.display().to_string()), ..identity_as_json(&identity) };
     print_value(settings.json, &value, || {
         format!("{}\nthe token is in {}", describe(&identity), file.display())
     })?;
@@ -131,7 +131,8 @@ pub(crate) fn logout(top: &TopSettings, args: &Logout) -> Result<()> {
         |token: &Token| args.all || meant.is_some_and(|meant| meant.token.hash() == token.hash());
     let removed = tokens::remove(&file, is_unwanted).with_context(|| file.display().to_string())?;
     let shown = file.display();
-    print_value(settings.json, &json!({"file": shown.to_string(), "removed": removed}), || match removed {
+    let result = AccessResult::LoggedOut { file: shown.to_string(), removed };
+    print_value(settings.json, &result, || match removed {
         0 if saved.tokens.is_empty() => format!("{shown} has no token"),
         0 => format!("no token in {shown} names these masters: --all removes all tokens"),
         1 => format!("removed the token from {shown}; copies of it stay valid until `gfs user remove`"),
@@ -146,10 +147,24 @@ pub(crate) async fn whoami(session: &Session, _: &Plain) -> Result<()> {
     session.print(&identity_as_json(&identity), || describe(&identity))
 }
 
-fn identity_as_json(identity: &Identity) -> Value {
-    let mut value = identity.user.as_ref().map_or_else(|| json!({"user": null}), user_and_invite::as_json);
-    value["access"] = json!(identity.mode.name());
-    value
+#[derive(Serialize)]
+struct IdentityJson<'a> {
+    user: Option<&'a String>,
+    #[serde(flatten)]
+    known: Option<user_and_invite::UserJson<'a>>,
+    access: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file: Option<String>,
+}
+
+fn identity_as_json(identity: &Identity) -> IdentityJson<'_> {
+    let known = identity.user.as_ref().map(user_and_invite::as_json);
+    IdentityJson {
+        user: identity.user.as_ref().map(|user| &user.name),
+        known,
+        access: identity.mode.name(),
+        file: None,
+    }
 }
 
 fn describe(identity: &Identity) -> String {

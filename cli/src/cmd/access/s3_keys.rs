@@ -8,8 +8,10 @@ use futures::TryStreamExt;
 use gfs_client::fs::{Error, Gfs};
 use gfs_gateway::keys::{self, FullKey, Grant, NewKey};
 use gfs_gateway::root_key;
+use gfs_output::{ListedKey, Right};
 use gfs_proto::text::escape_controls;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
 use crate::args::{
     self, KeyChange, KeyCreate, KeyList, KeyRemove, KeyRenew, KeyRights, KeySecret, TopSettings,
@@ -20,6 +22,7 @@ use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
 use crate::files::remote_path::normalize_path;
 use crate::output::print_line;
+use crate::output::results::AccessResult;
 use crate::values::date::to_unix_ms;
 use crate::values::expiry::{KeyExpiry, expiry_suffix, show_expiry};
 
@@ -96,7 +99,7 @@ async fn create(session: &Session, args: &KeyCreate) -> Result<()> {
     if args.secret.secret_file.is_some() || args.secret.secret_env.is_some() {
         session.print(&value, || format!("made the key {}", escape_controls(&as_line(&full))))?;
     } else {
-        value["secret"] = key.secret.clone().into();
+        value.new = Some(gfs_output::NewKey { key: key.id.clone(), secret: key.secret.clone() });
         session.print(&value, || {
             format!(
                 "export AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={}\nThis is the only time that the secret is shown.",
@@ -165,7 +168,7 @@ async fn renew(session: &Session, args: &KeyRenew) -> Result<()> {
     renew_key(&session.fs, args).await?;
     let (id, date, ends_with_user) = (&args.key, args.expires.date(), args.expires == KeyExpiry::WithUser);
     session.print(
-        &json!({"key": id, "expires_ms": date.map(to_unix_ms), "ends_with_user": ends_with_user}),
+        &AccessResult::KeyRenewed { key: id, expires_ms: date.map(to_unix_ms), ends_with_user },
         || {
             let when =
                 if ends_with_user { WITH_USER.to_owned() } else { show_expiry(date, SystemTime::now()) };
@@ -181,7 +184,7 @@ pub(crate) async fn remove_key(fs: &Gfs, id: &str) -> Result<()> {
 async fn remove(session: &Session, args: &KeyRemove) -> Result<()> {
     for id in &args.keys {
         remove_key(&session.fs, id).await?;
-        session.print(&json!({"key": id, "removed": true}), String::new)?;
+        session.print(&AccessResult::KeyRemoved { key: id, removed: true }, String::new)?;
     }
     Ok(())
 }
@@ -214,14 +217,35 @@ fn policy_of(full: &FullKey) -> Option<Value> {
     full.policy.as_ref().map(|text| serde_json::from_str(text).unwrap_or_else(|_| text.as_str().into()))
 }
 
+#[derive(Serialize)]
+struct KeyJson<'a> {
+    #[serde(flatten)]
+    listed: ListedKey,
+    #[serde(flatten)]
+    new: Option<gfs_output::NewKey>,
+    manages: &'a [String],
+    policy: Option<Value>,
+    user: Option<&'a String>,
+    created_ms: Option<u64>,
+    expires_ms: Option<u64>,
+    ends_with_user: bool,
+}
+
 /// A key as JSON, without its secret.
-fn as_json(full: &FullKey) -> Value {
+fn as_json(full: &FullKey) -> KeyJson<'_> {
     let key = &full.key;
     let created = key.created.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let grants: Vec<Value> =
-        key.grants.iter().map(|grant| json!({"path": grant.path, "write": grant.write})).collect();
+    let rights =
+        key.grants.iter().map(|grant| Right { path: grant.path.clone(), write: grant.write }).collect();
     let user = key.user.as_ref().map(|user| &user.name);
-    json!({"key": key.id, "rights": grants, "manages": full.managed, "policy": policy_of(full), "user": user,
-        "created_ms": u64::try_from(created.as_millis()).ok(), "expires_ms": full.expires.map(to_unix_ms),
-        "ends_with_user": full.ends_with_user})
+    KeyJson {
+        listed: ListedKey { key: key.id.clone(), rights },
+        new: None,
+        manages: &full.managed,
+        policy: policy_of(full),
+        user,
+        created_ms: u64::try_from(created.as_millis()).ok(),
+        expires_ms: full.expires.map(to_unix_ms),
+        ends_with_user: full.ends_with_user,
+    }
 }

@@ -8,9 +8,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use gfs_client::ClusterDetails;
 use gfs_client::fs::{AccessChange, AccessMode, AccessStatus};
+use gfs_output::Authority;
 use gfs_proto::id::{MasterId, ServerId, shorten_server_id};
 use gfs_proto::text::{escape_controls, show_rough_duration};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::args::{Access, AccessPrepare, Plain, Switch, TopSettings, Transport};
 use crate::cmd::access::{access_file, login, who_can_read};
@@ -19,6 +20,7 @@ use crate::connection::master_certificate;
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
 use crate::output::print_value;
+use crate::output::results::AccessResult;
 use crate::process::secret_input;
 use crate::values::local_path;
 
@@ -66,12 +68,12 @@ async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
         && session.fs.identity().await?.authorities.len() == 1
     {
         let text = "the cluster has only one CA, which stays; `gfs access rotate-ca` begins a rotation";
-        return session.print(&json!({"renewing": false}), || text.to_owned());
+        return session.print(&AccessResult::Rotation { renewing: false }, || text.to_owned());
     }
     session.fs.admin().change_access(*change).await?;
     let (value, text) = match *change {
         AccessChange::Close { open_metrics, .. } | AccessChange::CloseDespiteClients { open_metrics } => (
-            json!({"access": "closed", "open_metrics": open_metrics}),
+            AccessResult::Secured { access: "closed", open_metrics },
             match (was_secured, open_metrics) {
                 (true, true) => "the cluster stays secured; /metrics needs no token",
                 (true, false) => "the cluster stays secured; /metrics needs a token",
@@ -83,32 +85,38 @@ async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
             },
         ),
         AccessChange::Open => (
-            json!({"access": "prepared"}),
+            AccessResult::Unsecured { access: "prepared" },
             "the cluster serves everybody; certificates and tokens stay, and `gfs access secure` secures it again",
         ),
         AccessChange::PlainData(true) => (
-            json!({"plain_data": true}),
+            AccessResult::PlainData { plain_data: true },
             "clients exchange file data without TLS: whoever listens on the network can read and change it",
         ),
-        AccessChange::PlainData(false) => (json!({"plain_data": false}), "file data travels through TLS"),
-        AccessChange::ShareLinks(true) => (json!({"share_links": true}), "users can make share links"),
-        AccessChange::ShareLinks(false) => {
-            (json!({"share_links": false}), "all share links have ended, and nobody can make one")
+        AccessChange::PlainData(false) => {
+            (AccessResult::PlainData { plain_data: false }, "file data travels through TLS")
         }
-        AccessChange::RenewPasses => {
-            (json!({"renewed": "passes"}), "all chunk access tokens end; clients fetch new ones")
+        AccessChange::ShareLinks(true) => {
+            (AccessResult::ShareLinks { share_links: true }, "users can make share links")
         }
+        AccessChange::ShareLinks(false) => (
+            AccessResult::ShareLinks { share_links: false },
+            "all share links have ended, and nobody can make one",
+        ),
+        AccessChange::RenewPasses => (
+            AccessResult::Renewed { renewed: "passes" },
+            "all chunk access tokens end; clients fetch new ones",
+        ),
         AccessChange::EndInvitations => (
-            json!({"ended": "invitations"}),
+            AccessResult::Ended { ended: "invitations" },
             "all invitations have ended; servers that have joined stay: `gfs server list` and `gfs master list` show them",
         ),
         AccessChange::RenewAuthority => (
-            json!({"renewing": true}),
+            AccessResult::Rotation { renewing: true },
             "the cluster has a new CA beside the old one; give others the output of `gfs access ca` again\n\
              `gfs access status` names who lacks it, and `gfs access rotate-ca --finish` ends the old one",
         ),
         AccessChange::FinishRenewal { .. } | AccessChange::FinishRenewalDespiteClients => (
-            json!({"renewing": false}),
+            AccessResult::Rotation { renewing: false },
             "the old CA has ended\nmake a new backup now (`gfs backup FILE`): an older one brings it back",
         ),
         other => return Err(usage_error(format!("{other:?} has no command"))),
@@ -164,7 +172,7 @@ async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
     let file = file.display().to_string();
     print_value(
         settings.json,
-        &json!({"access": "prepared", "servers": servers, "user": name, "file": file}),
+        &AccessResult::Prepared { access: "prepared", servers: &servers, user: &name, file: &file },
         || {
             format!(
                 "the cluster has its keys, and still serves everybody; only `gfs backup` needs a token from now on, and a key (`gfs backup-key`)\n\
@@ -237,21 +245,57 @@ pub(crate) fn describe_mode(mode: AccessMode) -> &'static str {
     }
 }
 
-fn status_as_json(status: &AccessStatus) -> Value {
-    let servers = status.servers.iter().map(|server| {
-        json!({"name": server.name, "address": server.address, "problem": server.problem,
-               "readable_by_others": server.readable_by_others})
+#[derive(Serialize)]
+struct ServerJson<'a> {
+    name: &'a str,
+    address: &'a str,
+    problem: Option<&'a str>,
+    readable_by_others: bool,
+}
+
+#[derive(Serialize)]
+struct StrangerJson<'a> {
+    address: &'a str,
+    last_call: &'a str,
+    calls: u64,
+    age_ms: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct StatusJson<'a> {
+    access: &'static str,
+    open_metrics: bool,
+    plain_data: bool,
+    renewing: bool,
+    servers: Vec<ServerJson<'a>>,
+    strangers: Vec<StrangerJson<'a>>,
+    outdated_users: &'a [String],
+    share_links: bool,
+}
+
+fn status_as_json(status: &AccessStatus) -> StatusJson<'_> {
+    let servers = status.servers.iter().map(|server| ServerJson {
+        name: &server.name,
+        address: &server.address,
+        problem: server.problem.as_deref(),
+        readable_by_others: server.readable_by_others,
     });
-    let strangers = status.strangers.iter().map(|stranger| {
-        json!({"address": stranger.address, "last_call": stranger.last_call, "calls": stranger.calls,
-               "age_ms": u64::try_from(stranger.age.as_millis()).ok()})
+    let strangers = status.strangers.iter().map(|stranger| StrangerJson {
+        address: &stranger.address,
+        last_call: &stranger.last_call,
+        calls: stranger.calls,
+        age_ms: u64::try_from(stranger.age.as_millis()).ok(),
     });
-    json!({
-        "access": status.mode.name(), "open_metrics": status.open_metrics, "plain_data": status.plain_data,
-        "renewing": status.is_renewing, "servers": servers.collect::<Vec<_>>(),
-        "strangers": strangers.collect::<Vec<_>>(), "outdated_users": status.outdated_users,
-        "share_links": status.share_links,
-    })
+    StatusJson {
+        access: status.mode.name(),
+        open_metrics: status.open_metrics,
+        plain_data: status.plain_data,
+        renewing: status.is_renewing,
+        servers: servers.collect(),
+        strangers: strangers.collect(),
+        outdated_users: &status.outdated_users,
+        share_links: status.share_links,
+    }
 }
 
 fn status_as_text(status: &AccessStatus) -> String {
@@ -309,7 +353,7 @@ async fn print_ca_certificates(session: &Session, _: &Plain) -> Result<()> {
         return Err(ErrorWithAdvice { what, step, code: exit::NOT_FOUND }.into());
     }
     let pem = identity.authorities.iter().map(|der| as_pem(der)).collect::<Vec<_>>().join("\n");
-    session.print(&json!({"pem": format!("{pem}\n")}), || pem)
+    session.print(&Authority { pem: format!("{pem}\n") }, || pem)
 }
 
 fn as_pem(der: &[u8]) -> String {
@@ -338,7 +382,7 @@ mod tests {
         for part in ["s7", "too old", "chmod 700", "10.0.0.9  12 calls", r"Look\n", "CA: ann"] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        assert_eq!(status_as_json(&status)["strangers"][0]["calls"], 12);
+        assert_eq!(status_as_json(&status).strangers[0].calls, 12);
     }
 
     #[test]

@@ -5,14 +5,16 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use gfs_client::fs::{Error, Gfs, Token, User, UserKind};
+use gfs_output::NewUser;
 use gfs_proto::text::escape_controls;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::args::{self, Invite, InvitedRole, Plain, TopSettings, UserAdd, UserName, UserRemove, UserRenew};
 use crate::cmd::access::readable::{describe_readable, describe_shared_uid};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, failed_with, usage_error};
 use crate::files::remote_path::normalize_path;
+use crate::output::results::AccessResult;
 use crate::values::date::to_unix_ms;
 use crate::values::expiry::{expiry_suffix, show_expiry};
 
@@ -45,8 +47,7 @@ async fn add(session: &Session, args: &UserAdd) -> Result<()> {
     let replaces = args.replace && has_volumes && find(&session.fs, &args.name).await?.is_some();
     let is_own = replaces && session.fs.identity().await?.user.is_some_and(|own| own.name == args.name);
     let (user, token) = add_user(&session.fs, args).await?;
-    let mut value = as_json(&user);
-    value["token"] = json!(token.to_text());
+    let value = UserJson { new: Some(NewUser { token: token.to_text() }), ..as_json(&user) };
     if !session.json {
         let (name, rights) = (&user.name, describe_rights(&user));
         exit::print_to_stderr(&format!(
@@ -188,7 +189,7 @@ async fn list(session: &Session, _: &Plain) -> Result<()> {
 async fn renew(session: &Session, args: &UserRenew) -> Result<()> {
     let date = args.expires.date;
     session.fs.admin().renew_user(&args.name, date).await.map_err(explain_missing_user)?;
-    session.print(&json!({"user": args.name, "expires_ms": date.map(to_unix_ms)}), || {
+    session.print(&AccessResult::UserRenewed { user: &args.name, expires_ms: date.map(to_unix_ms) }, || {
         format!("the token of {} {}", args.name, show_expiry(date, SystemTime::now()))
     })
 }
@@ -196,7 +197,7 @@ async fn renew(session: &Session, args: &UserRenew) -> Result<()> {
 async fn disable(session: &Session, args: &UserName) -> Result<()> {
     let name = &args.name;
     session.fs.admin().disable_user(name).await.map_err(explain_missing_user)?;
-    session.print(&json!({"user": name, "disabled": true}), || {
+    session.print(&AccessResult::UserDisabled { user: name, disabled: true }, || {
         format!("{name} is disabled: its token and S3 keys are refused, and its sessions and share links have ended")
     })
 }
@@ -204,7 +205,7 @@ async fn disable(session: &Session, args: &UserName) -> Result<()> {
 async fn enable(session: &Session, args: &UserName) -> Result<()> {
     let name = &args.name;
     session.fs.admin().enable_user(name).await.map_err(explain_missing_user)?;
-    session.print(&json!({"user": name, "disabled": false}), || {
+    session.print(&AccessResult::UserDisabled { user: name, disabled: false }, || {
         format!("{name} is enabled: its token and S3 keys are accepted again")
     })
 }
@@ -227,17 +228,40 @@ pub(super) fn explain_missing_user(error: Error) -> anyhow::Error {
 
 async fn remove(session: &Session, args: &UserRemove) -> Result<()> {
     remove_user(&session.fs, args).await?;
-    session.print(&json!({"user": args.name, "removed": true}), || {
+    session.print(&AccessResult::UserRemoved { user: &args.name, removed: true }, || {
         format!("{} is removed, and its token and S3 keys have ended; its files stay", args.name)
     })
 }
 
-pub(crate) fn as_json(user: &User) -> Value {
-    json!({
-        "user": user.name, "kind": user.kind.name(), "uid": user.uid, "gid": user.gid, "groups": user.groups,
-        "root": user.root, "directory": user.directory, "expires_ms": user.expires.map(to_unix_ms),
-        "disabled": user.is_disabled,
-    })
+#[derive(Serialize)]
+pub(crate) struct UserJson<'a> {
+    #[serde(flatten)]
+    listed: gfs_output::User,
+    #[serde(flatten)]
+    new: Option<NewUser>,
+    uid: u32,
+    gid: u32,
+    groups: &'a [u32],
+    root: bool,
+    expires_ms: Option<u64>,
+    disabled: bool,
+}
+
+pub(crate) fn as_json(user: &User) -> UserJson<'_> {
+    UserJson {
+        listed: gfs_output::User {
+            user: Some(user.name.clone()),
+            kind: Some(user.kind.name().to_owned()),
+            directory: user.directory.clone(),
+        },
+        new: None,
+        uid: user.uid,
+        gid: user.gid,
+        groups: &user.groups,
+        root: user.root,
+        expires_ms: user.expires.map(to_unix_ms),
+        disabled: user.is_disabled,
+    }
 }
 
 pub(crate) fn describe_rights(user: &User) -> String {
@@ -277,7 +301,8 @@ pub(crate) async fn invite(session: &Session, args: &Invite) -> Result<()> {
         ));
     }
     let expires_in_ms = u64::try_from(lasts.as_millis()).ok();
-    let value = json!({"role": role, "invitation": invitation.to_text(), "expires_in_ms": expires_in_ms});
+    let value =
+        gfs_output::Invitation { role: role.to_owned(), invitation: invitation.to_text(), expires_in_ms };
     session.print(&value, || invitation.to_text())
 }
 

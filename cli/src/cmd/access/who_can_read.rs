@@ -18,7 +18,7 @@ pub(super) async fn run(session: &Session, args: &AccessWho) -> Result<()> {
     };
     let count = found.readers.len();
     found.readers.retain(|reader| args.all || reader.verdict != Verdict::No);
-    session.print(&found, || as_text(&found, count - found.readers.len()))
+    session.print_unsorted(&found, || as_text(&found, count - found.readers.len()))
 }
 
 fn as_text(found: &Readers, left_out: usize) -> String {

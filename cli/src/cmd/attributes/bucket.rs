@@ -9,7 +9,7 @@ use gfs_gateway::lifecycle::Rule;
 use gfs_gateway::public_access::{self, PublicAccess};
 use gfs_gateway::settings::{self, SettingsError};
 use gfs_proto::text::{escape_controls, shell_quote};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::exit::usage_error;
 use crate::values::date::show_date_from_ms;
@@ -69,6 +69,38 @@ enum Found {
     Settings(Box<Bucket>),
 }
 
+#[derive(Serialize)]
+pub(super) struct RunJson<'a> {
+    began_ms: u64,
+    objects: u64,
+    versions: u64,
+    uploads: u64,
+    failed: u64,
+    error: Option<&'a String>,
+}
+
+#[derive(Serialize)]
+pub(super) struct RuleJson<'a> {
+    id: &'a str,
+    enabled: bool,
+    text: String,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(super) enum BucketJson<'a> {
+    Failed {
+        error: String,
+    },
+    Settings {
+        public: String,
+        expire_days: Option<u32>,
+        rules: Vec<RuleJson<'a>>,
+        last_run: Option<RunJson<'a>>,
+        current_run: Option<RunJson<'a>>,
+    },
+}
+
 impl Report {
     /// A failure becomes a part of the report, so that the other settings are still shown.
     pub(super) async fn read(fs: &Gfs, path: &str, entry: &Attributes) -> Self {
@@ -88,32 +120,28 @@ impl Report {
         Self(read.unwrap_or_else(|_| Err(anyhow!("the masters of the root group don't answer"))))
     }
 
-    pub(super) fn add_to_json(&self, mut all: Value) -> Value {
-        let run = |run: &Run| {
-            json!({
-                "began_ms": run.began_ms,
-                "objects": run.objects,
-                "versions": run.versions,
-                "uploads": run.uploads,
-                "failed": run.failed,
-                "error": run.stalled.as_ref().or(run.error.as_ref()),
-            })
+    pub(super) fn as_json<'a>(&'a self) -> Option<BucketJson<'a>> {
+        let run = |run: &'a Run| RunJson {
+            began_ms: run.began_ms,
+            objects: run.objects,
+            versions: run.versions,
+            uploads: run.uploads,
+            failed: run.failed,
+            error: run.stalled.as_ref().or(run.error.as_ref()),
         };
-        let rule = |rule: &Rule| json!({"id": rule.id, "enabled": !rule.disabled, "text": rule.to_string()});
+        let rule =
+            |rule: &'a Rule| RuleJson { id: &rule.id, enabled: !rule.disabled, text: rule.to_string() };
         match &self.0 {
-            Ok(Found::Nothing | Found::Hidden) => {}
-            Err(error) => all["bucket"] = json!({"error": error.to_string()}),
-            Ok(Found::Settings(bucket)) => {
-                all["bucket"] = json!({
-                    "public": bucket.public.to_string(),
-                    "expire_days": bucket.expire_days,
-                    "rules": bucket.rules.iter().map(rule).collect::<Vec<_>>(),
-                    "last_run": bucket.runs.last.as_ref().map(run),
-                    "current_run": bucket.runs.current.as_ref().map(run),
-                });
-            }
+            Ok(Found::Nothing | Found::Hidden) => None,
+            Err(error) => Some(BucketJson::Failed { error: error.to_string() }),
+            Ok(Found::Settings(bucket)) => Some(BucketJson::Settings {
+                public: bucket.public.to_string(),
+                expire_days: bucket.expire_days,
+                rules: bucket.rules.iter().map(rule).collect(),
+                last_run: bucket.runs.last.as_ref().map(run),
+                current_run: bucket.runs.current.as_ref().map(run),
+            }),
         }
-        all
     }
 
     pub(super) fn add_to_text(&self, all: String, usage: &Usage) -> String {

@@ -1,8 +1,8 @@
 //! The settings `code`, `after` and `racks` of `gfs set`. The masters store them as one rule.
 
 use anyhow::Result;
-use gfs_client::fs::{Attributes, Changes, Coding, Gfs, Usage};
-use serde_json::{Value, json};
+use gfs_client::fs::{Attributes, Changes, Code, Coding, Gfs, Usage};
+use serde::Serialize;
 
 use crate::exit::usage_error;
 use crate::values::code_fit::describe_misfits;
@@ -53,13 +53,21 @@ pub(super) async fn notes_after(fs: &Gfs, entry: &Attributes, settings: &[Settin
     Some(describe_misfits(usage.coding?, usage.replication?, &fs.admin().overview().await.ok()?))
 }
 
-pub(super) fn as_json(entry: &Attributes, usage: &Usage) -> Value {
-    json!(usage.coding.map(|coding| json!({
-        "code": coding.code,
-        "after_ms": u64::try_from(coding.after.as_millis()).unwrap_or(u64::MAX),
-        "racks": coding.racks,
-        "inherited": entry.coding.is_none(),
-    })))
+#[derive(Serialize)]
+pub(super) struct CodingJson {
+    code: Option<Code>,
+    after_ms: u64,
+    racks: Option<u32>,
+    inherited: bool,
+}
+
+pub(super) fn as_json(entry: &Attributes, usage: &Usage) -> Option<CodingJson> {
+    usage.coding.map(|coding| CodingJson {
+        code: coding.code,
+        after_ms: u64::try_from(coding.after.as_millis()).unwrap_or(u64::MAX),
+        racks: coding.racks,
+        inherited: entry.coding.is_none(),
+    })
 }
 
 pub(super) fn line_of(entry: &Attributes, usage: &Usage) -> Option<String> {

@@ -2,9 +2,10 @@
 
 use anyhow::{Result, bail};
 use futures::StreamExt;
-use gfs_client::fs::{At, Attributes, Changes, EntryId, Gfs, Usage};
+use gfs_client::fs::{At, Attributes, Changes, EntryId, Gfs, Usage, Versioning};
+use gfs_output::Quota;
 use gfs_proto::text::{escape_controls, shell_quote, show_bytes};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::args::Set;
 use crate::cmd::attributes::recursive_change::change;
@@ -15,7 +16,9 @@ use crate::connection::session::Session;
 use crate::exit::{print_to_stderr, usage_error};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
+use crate::output::results::OldVersions;
 use crate::values::entry_setting::Setting;
+use crate::values::retention::lock_as_json;
 use crate::values::units::show_duration;
 
 /// How many entries are examined for a note.
@@ -50,12 +53,13 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
             let entry = fs.attributes(path).await?;
             let usage = fs.own_usage(path).await?;
             let bucket = bucket::Report::read(fs, path, &entry).await;
-            let (mut value, mut text) = (as_json(path, &entry, &usage), as_text(path, &entry, &usage));
+            let (mut value, mut text) =
+                (as_json(path, &entry, &usage, &bucket), as_text(path, &entry, &usage));
             if entry.is_directory() && fs.is_private(path).await.unwrap_or(false) {
-                value["private"] = true.into();
+                value.private = Some(true);
                 text.push_str("\n  private      on: new entries in it are closed to other users");
             }
-            return session.print(&bucket.add_to_json(value), || bucket.add_to_text(text, &usage));
+            return session.print(&value, || bucket.add_to_text(text, &usage));
         }
         let top = fs.attributes(path).await?;
         if !top.is_directory() && args.changes.iter().any(|setting| setting.is_limit()) {
@@ -180,20 +184,52 @@ fn add_setting(changes: Changes, setting: Setting, entry: &Attributes, is_top: b
     }
 }
 
-fn as_json(path: &str, entry: &Attributes, usage: &Usage) -> Value {
-    let all = json!({
-        "path": path,
-        "replication": entry.replication,
-        "trash_ms": entry.trash.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-        "coding": coding::as_json(entry, usage),
-        "max_bytes": usage.bytes_max,
-        "max_entries": usage.entries_max,
-        "bytes": usage.bytes,
-        "entries": usage.files + usage.directories,
-        "trash_bytes": usage.trash_bytes,
-        "trash_entries": usage.trash_entries,
-    });
-    versions::add_to_json(all, usage)
+#[derive(Serialize)]
+struct SettingsJson<'a> {
+    path: &'a str,
+    replication: Option<u32>,
+    trash_ms: Option<u64>,
+    coding: Option<coding::CodingJson>,
+    #[serde(flatten)]
+    quota: Quota,
+    max_entries: Option<u64>,
+    entries: u64,
+    trash_bytes: u64,
+    trash_entries: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    versions: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lock: Option<gfs_output::Lock>,
+    #[serde(flatten)]
+    old_versions: Option<OldVersions>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    private: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bucket: Option<bucket::BucketJson<'a>>,
+}
+
+fn as_json<'a>(
+    path: &'a str,
+    entry: &'a Attributes,
+    usage: &'a Usage,
+    bucket: &'a bucket::Report,
+) -> SettingsJson<'a> {
+    SettingsJson {
+        path,
+        replication: entry.replication,
+        trash_ms: entry.trash.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+        coding: coding::as_json(entry, usage),
+        quota: Quota { max_bytes: usage.bytes_max, bytes: usage.bytes },
+        max_entries: usage.entries_max,
+        entries: usage.files + usage.directories,
+        trash_bytes: usage.trash_bytes,
+        trash_entries: usage.trash_entries,
+        versions: (usage.versioning != Versioning::Off).then(|| usage.versioning.to_string()),
+        lock: usage.object_lock.map(lock_as_json),
+        old_versions: OldVersions::of(usage),
+        private: None,
+        bucket: bucket.as_json(),
+    }
 }
 
 fn as_text(path: &str, entry: &Attributes, usage: &Usage) -> String {

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use gfs_client::fs::{Error, Gfs};
 use gfs_client::{AffectedFile, Disk, Drain, ListedServer, StopCheck};
+use gfs_output::{Chunkserver, EndangeredFile};
 use gfs_proto::id::ServerId;
 use gfs_proto::text::{escape_controls, show_bytes, show_rough_duration};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::args::{
     ClusterForget, MaintenanceTarget, OkToStop, Server, ServerDrain, ServerList, ServerMaintenance,
@@ -18,8 +19,8 @@ use crate::cmd::cluster::df;
 use crate::cmd::cluster::disks::show;
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
-use crate::output::ProgressLine;
-use crate::output::print_line;
+use crate::output::results::ClusterResult;
+use crate::output::{ProgressLine, print_line};
 
 /// How often the progress of a drain is looked up.
 const POLL_PERIOD: Duration = Duration::from_secs(1);
@@ -43,7 +44,7 @@ pub(crate) async fn run(top: &TopSettings, args: Server) -> Result<()> {
 async fn revoke(session: &Session, args: &ServerRevoke) -> Result<()> {
     let server = ServerId::from_raw(args.server);
     session.fs.admin().revoke_server(server).await.map_err(explain_unknown_server)?;
-    session.print(&json!({"revoked": args.server}), || {
+    session.print(&ClusterResult::Revoked { revoked: args.server }, || {
         format!("the key of {server} is refused; when `gfs fsck` finds nothing missing: `gfs server forget {server}`")
     })
 }
@@ -76,20 +77,32 @@ async fn list(session: &Session, _: &ServerList) -> Result<()> {
     Ok(())
 }
 
-fn as_json(server: &ListedServer, disks: &[Disk]) -> Value {
+#[derive(Serialize)]
+struct ServerJson<'a> {
+    #[serde(flatten)]
+    server: Chunkserver,
+    #[serde(flatten)]
+    space: df::SpaceJson<'a>,
+    release: &'a Option<String>,
+    safe_to_remove: bool,
+    lost_after_ms: Option<u64>,
+}
+
+fn as_json<'a>(server: &'a ListedServer, disks: &'a [Disk]) -> ServerJson<'a> {
     let ListedServer { status, release, drain, maintenance, lost_after, .. } = server;
-    json!({
-        "server": status.id, "address": status.address, "rack": status.rack, "alive": status.alive,
-        "last_heartbeat_ms": df::ms_since_heartbeat(status), "chunks": status.chunks, "used_bytes": status.used_bytes,
-        "free_bytes": status.free_bytes, "total_bytes": status.total_bytes, "release": release,
-        "draining": drain.is_some(),
-        "chunks_left": drain.and_then(|drain| drain.chunks_left),
-        "safe_to_remove": drain.is_some_and(|drain| drain.is_safe_to_remove()),
-        "drain_waits_for": server.drain_waits_for,
-        "lost_after_ms": u64::try_from(lost_after.as_millis()).ok(),
-        "maintenance_ms": maintenance.and_then(|left| u64::try_from(left.as_millis()).ok()),
-        "disks": disks.iter().map(show::as_json).collect::<Vec<_>>(),
-    })
+    ServerJson {
+        server: Chunkserver {
+            draining: drain.is_some(),
+            chunks_left: drain.and_then(|drain| drain.chunks_left),
+            drain_waits_for: server.drain_waits_for.clone(),
+            maintenance_ms: maintenance.and_then(|left| u64::try_from(left.as_millis()).ok()),
+            ..df::chunkserver_as_json(status)
+        },
+        space: df::space_as_json(status, disks),
+        release,
+        safe_to_remove: drain.is_some_and(|drain| drain.is_safe_to_remove()),
+        lost_after_ms: u64::try_from(lost_after.as_millis()).ok(),
+    }
 }
 
 fn as_text(server: &ListedServer, disks: &[Disk], widths: ColumnWidths) -> String {
@@ -150,11 +163,11 @@ async fn set_maintenance(session: &Session, args: &ServerMaintenance) -> Result<
     let time = maintenance_time(args);
     let maintenance_ms = (!time.is_zero()).then(|| u64::try_from(time.as_millis()).ok()).flatten();
     for server in begin_or_end_maintenance(&session.fs, args).await? {
-        session.print(&json!({"server": server.raw(), "maintenance_ms": maintenance_ms}), || {
-            match time.is_zero() {
-                true => format!("{server} is not in maintenance any more"),
-                false => format!("{server} is in maintenance for {}", show_rough_duration(time)),
-            }
+        session.print(&ClusterResult::Maintenance { server: server.raw(), maintenance_ms }, || match time
+            .is_zero()
+        {
+            true => format!("{server} is not in maintenance any more"),
+            false => format!("{server} is in maintenance for {}", show_rough_duration(time)),
         })?;
     }
     Ok(())
@@ -179,13 +192,23 @@ pub(crate) async fn begin_or_cancel_drain(fs: &Gfs, args: &ServerDrain) -> Resul
         .map_err(explain_unknown_server)
 }
 
+#[derive(Serialize)]
+struct DrainJson<'a> {
+    server: u64,
+    draining: bool,
+    chunks_left: Option<u64>,
+    safe_to_remove: bool,
+    waits_for: Option<&'a str>,
+}
+
 async fn drain(session: &Session, args: &ServerDrain) -> Result<()> {
     let server = ServerId::from_raw(args.server);
     begin_or_cancel_drain(&session.fs, args).await?;
     if args.cancel {
-        return session.print(&json!({"server": args.server, "draining": false}), || {
-            format!("{server} gets new replicas again")
-        });
+        return session
+            .print(&ClusterResult::DrainCancelled { server: args.server, draining: false }, || {
+                format!("{server} gets new replicas again")
+            });
     }
     let mut last_printed: Option<(Drain, Option<String>, Instant)> = None;
     loop {
@@ -203,8 +226,13 @@ async fn drain(session: &Session, args: &ServerDrain) -> Result<()> {
         });
         if is_over || is_news {
             last_printed = Some((drain, awaited.clone(), Instant::now()));
-            let value = json!({"server": args.server, "draining": true, "chunks_left": drain.chunks_left,
-                               "safe_to_remove": drain.is_safe_to_remove(), "waits_for": awaited});
+            let value = DrainJson {
+                server: args.server,
+                draining: true,
+                chunks_left: drain.chunks_left,
+                safe_to_remove: drain.is_safe_to_remove(),
+                waits_for: awaited.as_deref(),
+            };
             session.print(&value, || format!("{server}: {}", show_drain(drain, awaited.as_deref())))?;
         }
         if is_over {
@@ -228,11 +256,19 @@ pub(crate) async fn ok_to_stop(session: &Session, args: &OkToStop) -> Result<()>
     };
     let check = check.map_err(explain_unknown_server)?;
     drop(progress);
-    let files = check.files.iter().map(|file| {
-        json!({"path": file.path, "id": file.id.to_string(), "unreadable": file.unreadable, "below": file.below})
+    let files = check.files.iter().map(|file| EndangeredFile {
+        path: file.path.clone(),
+        id: file.id.to_string(),
+        unreadable: file.unreadable,
+        below: file.below,
     });
-    let value = json!({"ok": check.is_ok(), "unreadable": check.unreadable, "below": check.below,
-                       "files": files.collect::<Vec<_>>(), "more": check.more});
+    let value = gfs_output::StopCheck {
+        ok: check.is_ok(),
+        unreadable: check.unreadable,
+        below: check.below,
+        files: files.collect(),
+        more: check.more,
+    };
     session.print(&value, || show_stop_check(&check))?;
     if check.is_ok() {
         return Ok(());
@@ -266,5 +302,5 @@ fn show_stop_check(check: &StopCheck) -> String {
 pub(crate) async fn forget_server(session: &Session, args: &ClusterForget) -> Result<()> {
     let server = ServerId::from_raw(args.server);
     session.fs.admin().forget_server(server, args.give_up).await.map_err(explain_unknown_server)?;
-    session.print(&json!({"forgotten": args.server}), || format!("{server} is forgotten"))
+    session.print(&ClusterResult::Forgotten { forgotten: args.server }, || format!("{server} is forgotten"))
 }

@@ -5,8 +5,9 @@ use std::time::Duration;
 use anyhow::Result;
 use gfs_client::fs::SpaceUsage;
 use gfs_client::{Disk, ServerStatus};
+use gfs_output::Chunkserver;
 use gfs_proto::text::{escape_controls, show_bytes};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::space_usage;
 use crate::args::Df;
@@ -15,18 +16,24 @@ use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::disks::show;
 use crate::connection::session::Session;
 use crate::output::print_line;
+use crate::output::results::FileResult;
 
 /// The leader answers within a second.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(3);
 
+#[derive(Serialize)]
+struct DfCodingJson<'a> {
+    coding: Option<coding_totals::CodingJson<'a>>,
+}
+
 pub(crate) async fn run(session: &Session, args: &Df) -> Result<()> {
     if args.quotas {
-        let print = |path: &String| session.print(&json!({"path": path}), || escape_controls(path));
+        let print = |path: &String| session.print(&FileResult::Path { path }, || escape_controls(path));
         return session.fs.admin().full_quotas().await?.iter().try_for_each(print);
     }
     if args.coding {
         let coding = session.fs.admin().overview().await?.coding;
-        return session.print(&json!({"coding": coding.as_ref().map(coding_totals::as_json)}), || {
+        return session.print(&DfCodingJson { coding: coding.as_ref().map(coding_totals::as_json) }, || {
             coding.as_ref().map_or_else(|| "erasure coding: not in use".to_owned(), coding_totals::as_text)
         });
     }
@@ -88,24 +95,63 @@ pub(crate) fn ms_since_heartbeat(server: &ServerStatus) -> Option<u64> {
 }
 
 /// Free bytes that chunks may not use; `None` if the server does not report its disks.
-fn reserved_bytes(disks: &[Disk]) -> Option<u64> {
+pub(super) fn reserved_bytes(disks: &[Disk]) -> Option<u64> {
     (!disks.is_empty()).then(|| disks.iter().map(|disk| disk.reserved_bytes).fold(0, u64::saturating_add))
 }
 
-pub(crate) fn as_json(server: &ServerStatus, disks: &[Disk]) -> Value {
-    json!({
-        "server": server.id,
-        "address": server.address,
-        "rack": server.rack,
-        "alive": server.alive,
-        "last_heartbeat_ms": ms_since_heartbeat(server),
-        "chunks": server.chunks,
-        "used_bytes": server.used_bytes,
-        "free_bytes": server.free_bytes,
-        "reserved_bytes": reserved_bytes(disks),
-        "total_bytes": server.total_bytes,
-        "disks": disks.iter().map(show::as_json).collect::<Vec<_>>(),
-    })
+#[derive(Serialize)]
+struct ServerJson<'a> {
+    server: u64,
+    address: &'a str,
+    rack: &'a str,
+    alive: bool,
+    last_heartbeat_ms: Option<u64>,
+    #[serde(flatten)]
+    space: SpaceJson<'a>,
+    reserved_bytes: Option<u64>,
+}
+
+fn as_json<'a>(server: &'a ServerStatus, disks: &'a [Disk]) -> ServerJson<'a> {
+    ServerJson {
+        server: server.id,
+        address: &server.address,
+        rack: &server.rack,
+        alive: server.alive,
+        last_heartbeat_ms: ms_since_heartbeat(server),
+        space: space_as_json(server, disks),
+        reserved_bytes: reserved_bytes(disks),
+    }
+}
+
+/// Leaves out drains and maintenance, which `server` does not have.
+pub(super) fn chunkserver_as_json(server: &ServerStatus) -> Chunkserver {
+    Chunkserver {
+        id: server.id,
+        address: server.address.clone(),
+        rack: server.rack.clone(),
+        alive: server.alive,
+        last_heartbeat_ms: ms_since_heartbeat(server),
+        ..Chunkserver::default()
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct SpaceJson<'a> {
+    chunks: u64,
+    used_bytes: u64,
+    free_bytes: u64,
+    total_bytes: u64,
+    disks: Vec<show::DiskJson<'a>>,
+}
+
+pub(super) fn space_as_json<'a>(server: &'a ServerStatus, disks: &'a [Disk]) -> SpaceJson<'a> {
+    SpaceJson {
+        chunks: server.chunks,
+        used_bytes: server.used_bytes,
+        free_bytes: server.free_bytes,
+        total_bytes: server.total_bytes,
+        disks: disks.iter().map(show::as_json).collect(),
+    }
 }
 
 /// A line for each disk that has failed, hangs, is failing or is drained.

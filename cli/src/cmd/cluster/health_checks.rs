@@ -9,7 +9,7 @@ use gfs_client::fs::{
 };
 use gfs_proto::pb::{FindingChange, VolumeOverview};
 use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::output::{print_line, print_value};
 use crate::values::date::show_date_from_ms;
@@ -104,87 +104,198 @@ pub(crate) fn describe_tasks(overview: &ClusterOverview, wants_all: bool) -> Vec
     (!overview.tasks.is_empty()).then_some(heading).into_iter().chain(shown.map(describe)).collect()
 }
 
-pub(crate) fn health_check_as_json(finding: &Finding) -> Value {
-    let Finding { light, subject, text, advice, command, since_ms, volume, .. } = finding;
-    let mut value = json!({"light": light, "subject": subject, "color": finding.color().name(), "text": text,
-                           "advice": advice, "command": command, "since_ms": since_ms});
-    if !volume.is_empty() {
-        value["volume"] = json!(volume);
-    }
-    if finding.planned {
-        value["planned"] = json!(true);
-    }
-    value
+#[derive(Serialize)]
+pub(crate) struct HealthCheckJson<'a> {
+    light: &'a str,
+    subject: &'a str,
+    color: &'static str,
+    text: &'a str,
+    advice: &'a str,
+    command: &'a str,
+    since_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    volume: Option<&'a String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    planned: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    at_ms: Option<u64>,
 }
 
-pub(crate) fn volume_as_json(volume: &VolumeOverview) -> Value {
-    let master = |master: &MasterOverview| {
-        json!({"name": master.name, "address": master.address, "role": master.role, "color": master.color().name(),
-               "lag": master.lag, "silent_ms": master.silent_ms, "free_bytes": master.free_bytes, "release": master.release})
+pub(crate) fn health_check_as_json(finding: &Finding) -> HealthCheckJson<'_> {
+    let Finding { light, subject, text, advice, command, since_ms, volume, .. } = finding;
+    HealthCheckJson {
+        light,
+        subject,
+        color: finding.color().name(),
+        text,
+        advice,
+        command,
+        since_ms: *since_ms,
+        volume: (!volume.is_empty()).then_some(volume),
+        planned: finding.planned.then_some(true),
+        at_ms: None,
+    }
+}
+
+#[derive(Serialize)]
+struct MasterJson<'a> {
+    name: &'a str,
+    address: &'a str,
+    role: &'a str,
+    color: &'static str,
+    lag: Option<u64>,
+    silent_ms: Option<u64>,
+    free_bytes: Option<u64>,
+    release: &'a str,
+}
+
+#[derive(Serialize)]
+pub(crate) struct VolumeJson<'a> {
+    number: u32,
+    path: &'a str,
+    state: &'a str,
+    color: &'static str,
+    leader: Option<&'a String>,
+    silent_ms: Option<u64>,
+    version: Option<u64>,
+    files: Option<u64>,
+    directories: Option<u64>,
+    chunks: Option<u64>,
+    spare_masters: Option<u32>,
+    backup_at_ms: Option<u64>,
+    masters: Vec<MasterJson<'a>>,
+}
+
+pub(crate) fn volume_as_json<'a>(volume: &'a VolumeOverview) -> VolumeJson<'a> {
+    let master = |master: &'a MasterOverview| MasterJson {
+        name: &master.name,
+        address: &master.address,
+        role: &master.role,
+        color: master.color().name(),
+        lag: master.lag,
+        silent_ms: master.silent_ms,
+        free_bytes: master.free_bytes,
+        release: &master.release,
     };
     // A volume that has not answered this leader has no masters and no figures.
     let known = |figure: u64| (!volume.masters.is_empty()).then_some(figure);
-    json!({
-        "number": volume.number,
-        "path": volume.path,
-        "state": volume.state,
-        "color": volume.color().name(),
-        "leader": (!volume.leader.is_empty()).then_some(&volume.leader),
-        "silent_ms": volume.silent_ms,
-        "version": known(volume.version.into()),
-        "files": known(volume.files),
-        "directories": known(volume.directories),
-        "chunks": known(volume.chunks),
-        "spare_masters": volume.spare_masters,
-        "backup_at_ms": volume.backup_at_ms,
-        "masters": volume.masters.iter().map(master).collect::<Vec<_>>(),
-    })
+    VolumeJson {
+        number: volume.number,
+        path: &volume.path,
+        state: &volume.state,
+        color: volume.color().name(),
+        leader: (!volume.leader.is_empty()).then_some(&volume.leader),
+        silent_ms: volume.silent_ms,
+        version: known(volume.version.into()),
+        files: known(volume.files),
+        directories: known(volume.directories),
+        chunks: known(volume.chunks),
+        spare_masters: volume.spare_masters,
+        backup_at_ms: volume.backup_at_ms,
+        masters: volume.masters.iter().map(master).collect(),
+    }
 }
 
-fn traffic_as_json(point: TrafficPoint) -> Value {
-    json!({"read_bytes_per_second": point.read_bytes, "written_bytes_per_second": point.written_bytes,
-           "calls_per_second": point.calls, "errors_per_second": point.errors})
+#[derive(Serialize)]
+struct TrafficJson {
+    read_bytes_per_second: f64,
+    written_bytes_per_second: f64,
+    calls_per_second: f64,
+    errors_per_second: f64,
+}
+
+fn traffic_as_json(point: TrafficPoint) -> TrafficJson {
+    TrafficJson {
+        read_bytes_per_second: point.read_bytes,
+        written_bytes_per_second: point.written_bytes,
+        calls_per_second: point.calls,
+        errors_per_second: point.errors,
+    }
+}
+
+#[derive(Serialize)]
+struct TaskJson<'a> {
+    name: &'a str,
+    since_success_ms: Option<u64>,
+    failures: u64,
+    failures_in_a_row: u64,
+    last_error: &'a str,
+}
+
+#[derive(Serialize)]
+struct InterfaceJson<'a> {
+    kind: &'a str,
+    name: &'a str,
+    release: &'a str,
+    silent_ms: u64,
+    calls: u64,
+    errors: u64,
+}
+
+#[derive(Serialize)]
+pub(crate) struct OverviewJson<'a> {
+    measured_at_ms: u64,
+    color: &'static str,
+    headline: String,
+    findings: Vec<HealthCheckJson<'a>>,
+    spare_masters: Option<u32>,
+    spare_chunkservers: Option<u32>,
+    machines: u32,
+    critical_machines: Option<&'a Vec<String>>,
+    traffic: Option<TrafficJson>,
+    tasks: Vec<TaskJson<'a>>,
+    doors: Vec<InterfaceJson<'a>>,
+    lock_holders: u32,
+    lock_waits: u32,
+    backup_at_ms: Option<u64>,
+    compared_at_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    volumes: Option<Vec<VolumeJson<'a>>>,
 }
 
 /// What `gfs top` prints, and what `gfs cluster status` adds to its own fields.
-pub(crate) fn overview_as_json(overview: &ClusterOverview) -> Value {
-    let task = |task: &BackgroundTask| {
-        json!({"name": task.name, "since_success_ms": task.since_success_ms, "failures": task.failures,
-               "failures_in_a_row": task.failures_in_a_row, "last_error": task.last_error})
+pub(crate) fn overview_as_json<'a>(overview: &'a ClusterOverview) -> OverviewJson<'a> {
+    let task = |task: &'a BackgroundTask| TaskJson {
+        name: &task.name,
+        since_success_ms: task.since_success_ms,
+        failures: task.failures,
+        failures_in_a_row: task.failures_in_a_row,
+        last_error: &task.last_error,
     };
-    let interface = |interface: &DoorOverview| {
-        json!({"kind": interface.kind, "name": interface.name, "release": interface.release, "silent_ms": interface.silent_ms,
-               "calls": interface.calls, "errors": interface.errors})
+    let interface = |interface: &'a DoorOverview| InterfaceJson {
+        kind: &interface.kind,
+        name: &interface.name,
+        release: &interface.release,
+        silent_ms: interface.silent_ms,
+        calls: interface.calls,
+        errors: interface.errors,
     };
-    let mut value = json!({
-        "measured_at_ms": overview.measured_at_ms,
-        "color": overview.color().name(),
-        "headline": overview.headline(),
-        "findings": overview.findings.iter().map(health_check_as_json).collect::<Vec<_>>(),
-        "spare_masters": overview.spare_masters,
-        "spare_chunkservers": overview.spare_chunkservers,
-        "machines": overview.machines,
-        "critical_machines": overview.machines_checked.then_some(&overview.critical_machines),
-        "traffic": overview.traffic.map(traffic_as_json),
-        "tasks": overview.tasks.iter().map(task).collect::<Vec<_>>(),
-        "doors": overview.doors.iter().map(interface).collect::<Vec<_>>(),
-        "lock_holders": overview.lock_holders,
-        "lock_waits": overview.lock_waits,
-        "backup_at_ms": overview.backup_at_ms,
-        "compared_at_ms": overview.compared_at_ms,
-    });
-    if !overview.volumes.is_empty() {
-        value["volumes"] = overview.volumes.iter().map(volume_as_json).collect();
+    OverviewJson {
+        measured_at_ms: overview.measured_at_ms,
+        color: overview.color().name(),
+        headline: overview.headline(),
+        findings: overview.findings.iter().map(health_check_as_json).collect(),
+        spare_masters: overview.spare_masters,
+        spare_chunkservers: overview.spare_chunkservers,
+        machines: overview.machines,
+        critical_machines: overview.machines_checked.then_some(&overview.critical_machines),
+        traffic: overview.traffic.map(traffic_as_json),
+        tasks: overview.tasks.iter().map(task).collect(),
+        doors: overview.doors.iter().map(interface).collect(),
+        lock_holders: overview.lock_holders,
+        lock_waits: overview.lock_waits,
+        backup_at_ms: overview.backup_at_ms,
+        compared_at_ms: overview.compared_at_ms,
+        volumes: (!overview.volumes.is_empty())
+            .then(|| overview.volumes.iter().map(volume_as_json).collect::<Vec<_>>()),
     }
-    value
 }
 
 /// `gfs cluster status --since`
 pub(crate) fn print_changes(changes: &[FindingChange], age: Duration, json: bool) -> Result<()> {
     for (at_ms, finding) in changes.iter().filter_map(|change| Some((change.at_ms, change.finding.as_ref()?)))
     {
-        let mut value = health_check_as_json(finding);
-        value["at_ms"] = at_ms.into();
+        let value = HealthCheckJson { at_ms: Some(at_ms), ..health_check_as_json(finding) };
         let word = if finding.color() == Color::Green { "over" } else { finding.color().word() };
         let text = format!("{}  {word:<8} {}", show_date_from_ms(at_ms), escape_controls(&finding.text));
         print_value(json, &value, || Line { text, color: Some(finding.color()) }.painted())?;

@@ -1,14 +1,17 @@
 //! `gfs master create|list|promote|remove|transfer-leader|recover`
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use gfs_client::fs::{Cause, Error, MasterOverview};
 use gfs_client::{ClusterDetails, MasterMember, MasterStatus, VolumeDetails};
 use gfs_master::raft::{self, StoppedMaster};
+use gfs_output::ListedMaster;
 use gfs_proto::Environment;
 use gfs_proto::id::{MasterId, MasterName};
 use gfs_proto::text::{escape_controls, show_bytes};
 use gfs_proto::volume::Group;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::args::{
     Master, MasterCommand, MasterCreate, MasterList, MasterPromote, MasterRecover, MasterRemove,
@@ -23,6 +26,7 @@ use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with};
 use crate::files::remote_path::normalize_path;
 use crate::listeners::listen_as_server;
+use crate::output::results::ClusterResult;
 use crate::output::{print_json, print_line};
 use crate::process::shared_directory::make_private_if_unused;
 use crate::values::date::show_date_from_ms;
@@ -55,7 +59,7 @@ async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
     let listener = listen_as_server(&environment, &listen, config.advertise.as_deref()).await?;
     let cluster = gfs_master::create(config, environment, listener).await?;
     if json || top.json {
-        return print_json(&json!({"cluster": cluster.to_string()}));
+        return print_json(&ClusterResult::Created { cluster: cluster.to_string() });
     }
     let data = data.display();
     if let Some(volume) = volume {
@@ -105,11 +109,7 @@ async fn list(session: &Session, args: &MasterList) -> Result<()> {
 fn print_group(session: &Session, details: &ClusterDetails, volume: Option<&str>) -> Result<()> {
     let widths = ColumnWidths::fitting_masters(&details.status.masters);
     for master in &details.status.masters {
-        let mut value = as_json(details, master);
-        if let Some(path) = volume {
-            value["volume"] = path.into();
-        }
-        session.print(&value, || as_text(details, master, widths))?;
+        session.print(&as_json(details, master, volume), || as_text(details, master, widths))?;
     }
     if !session.json {
         describe_shared_names(details).iter().try_for_each(|line| print_line(line))?;
@@ -141,13 +141,40 @@ pub(crate) fn describe_lag(details: &ClusterDetails, master: &MasterStatus) -> S
     }
 }
 
-fn as_json(details: &ClusterDetails, master: &MasterStatus) -> Value {
+#[derive(Serialize)]
+struct MasterJson<'a> {
+    master: u64,
+    #[serde(flatten)]
+    listed: ListedMaster,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    volume: Option<&'a str>,
+    role: &'static str,
+    votes: bool,
+    lag: Option<u64>,
+    silent_ms: Option<u64>,
+    free_bytes: Option<u64>,
+    release: Option<&'a str>,
+    name: String,
+}
+
+fn as_json<'a>(
+    details: &'a ClusterDetails,
+    master: &'a MasterStatus,
+    volume: Option<&'a str>,
+) -> MasterJson<'a> {
     let silent_ms = details.silence_of(master.id).and_then(|silence| u64::try_from(silence.as_millis()).ok());
-    json!({
-        "master": master.id, "address": master.address, "role": role_name(details, master), "votes": master.voter,
-        "lag": master.lag, "silent_ms": silent_ms, "free_bytes": master.free_bytes,
-        "release": details.release_of_master(master.id), "name": MasterId::from_raw(master.id).name().to_string(),
-    })
+    MasterJson {
+        master: master.id,
+        listed: ListedMaster { address: master.address.clone() },
+        volume,
+        role: role_name(details, master),
+        votes: master.voter,
+        lag: master.lag,
+        silent_ms,
+        free_bytes: master.free_bytes,
+        release: details.release_of_master(master.id),
+        name: MasterId::from_raw(master.id).name().to_string(),
+    }
 }
 
 fn as_text(details: &ClusterDetails, master: &MasterStatus, widths: ColumnWidths) -> String {
@@ -179,10 +206,17 @@ fn describe_voter_count(count: usize) -> String {
     if count == 1 { "1 master votes".to_owned() } else { format!("{count} masters vote") }
 }
 
+#[derive(Serialize)]
+struct GroupChangeJson<'a> {
+    #[serde(flatten)]
+    change: BTreeMap<&'a str, MasterId>,
+    voters: usize,
+}
+
 /// Prints what was done, and how many masters vote now.
 fn print_group_change(session: &Session, what: &str, master: MasterId, group: &[MasterMember]) -> Result<()> {
     let count = group.iter().filter(|member| member.voter).count();
-    session.print(&json!({what: master, "voters": count}), || {
+    session.print(&GroupChangeJson { change: BTreeMap::from([(what, master)]), voters: count }, || {
         let spare = count.saturating_sub(count / 2 + 1);
         let may_fail = if spare == 0 { "none may fail".to_owned() } else { format!("{spare} may fail") };
         format!("{} is {what}; {}: {may_fail}", master.name(), describe_voter_count(count))
@@ -299,7 +333,7 @@ async fn transfer_leader(session: &Session, args: &MasterTransferLeader) -> Resu
             group.transfer_leader(None).await?
         }
     };
-    session.print(&json!({"leader": leader}), || format!("{leader} leads"))
+    session.print(&ClusterResult::Leader { leader: &leader }, || format!("{leader} leads"))
 }
 
 /// Makes a stopped master the only one of its cluster.
@@ -341,14 +375,36 @@ async fn recover(top: &TopSettings, args: &MasterRecover) -> Result<()> {
     Ok(())
 }
 
-fn survivor_as_json(survivor: &StoppedMaster, recovered: bool) -> Value {
+#[derive(Serialize)]
+struct MemberJson<'a> {
+    master: u64,
+    address: &'a str,
+}
+
+#[derive(Serialize)]
+struct SurvivorJson<'a> {
+    cluster: String,
+    master: u64,
+    term: u64,
+    entry: u64,
+    date_ms: u64,
+    given_up: Vec<MemberJson<'a>>,
+    recovered: bool,
+}
+
+fn survivor_as_json(survivor: &StoppedMaster, recovered: bool) -> SurvivorJson<'_> {
     let (term, entry) = survivor.last;
     let members = survivor.members.iter().filter(|member| member.id != survivor.id);
-    let others = members.map(|member| json!({"master": member.id.raw(), "address": member.address}));
-    json!({
-        "cluster": survivor.cluster.to_string(), "master": survivor.id.raw(), "term": term, "entry": entry.raw(),
-        "date_ms": survivor.date.raw(), "given_up": others.collect::<Vec<_>>(), "recovered": recovered,
-    })
+    let others = members.map(|member| MemberJson { master: member.id.raw(), address: &member.address });
+    SurvivorJson {
+        cluster: survivor.cluster.to_string(),
+        master: survivor.id.raw(),
+        term,
+        entry: entry.raw(),
+        date_ms: survivor.date.raw(),
+        given_up: others.collect(),
+        recovered,
+    }
 }
 
 fn survivor_as_text(survivor: &StoppedMaster) -> String {

@@ -11,7 +11,7 @@ use crate::args::{EntryType, Find};
 use crate::cmd::listing::entry_table::EntryTable;
 use crate::connection::reachability::leader_probe;
 use crate::connection::session::Session;
-use crate::files::entry_json::EntryJson;
+use crate::files::entry_json::entry_as_json;
 use crate::files::for_each_path::{PathTally, for_each_path};
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::remote_path::{full_path, normalize_path};
@@ -42,7 +42,7 @@ pub(crate) async fn run(session: &Session, args: &Find) -> Result<()> {
             }
             outcome.count_success();
             if session.json {
-                session.print(&EntryJson::new(&path, &one.attributes, false), String::new)?;
+                session.print_unsorted(&entry_as_json(&path, &one.attributes, false), String::new)?;
             } else if args.print0 {
                 std::io::stdout().lock().write_all(format!("{path}\0").as_bytes())?;
             } else {

@@ -17,7 +17,7 @@ use crate::connection::reachability::{are_servers_reachable, is_leader_reachable
 use crate::connection::session::Session;
 use crate::exit::{self, failed_with, usage_error};
 use crate::files::entry_json::include_latest_writes;
-use crate::files::entry_json::{EntryJson, fill_in_length};
+use crate::files::entry_json::{entry_as_json, fill_in_length};
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME};
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::remote_path::{base_name, join_path, normalize_path};
@@ -253,7 +253,7 @@ impl Listing<'_> {
         let mut below = Vec::new();
         for ListedEntry { path, entry, measured } in items {
             if self.session.json {
-                self.session.print(&EntryJson::new(&path, &entry, self.args.long), String::new)?;
+                self.session.print_unsorted(&entry_as_json(&path, &entry, self.args.long), String::new)?;
             } else {
                 let name = if by_path || self.args.recursive { &path } else { base_name(&path) };
                 let slash = if entry.is_directory() && name != "/" { "/" } else { "" };

@@ -8,7 +8,7 @@ use crate::args::Stat;
 use crate::connection::reachability::servers_probe;
 use crate::connection::session::Session;
 use crate::files::entry_json::include_latest_writes;
-use crate::files::entry_json::{EntryJson, fill_in_length, kind_name, octal_mode};
+use crate::files::entry_json::{entry_as_json, fill_in_length, kind_name, octal_mode};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::values::date::show_date;
@@ -67,7 +67,7 @@ pub(crate) async fn run(session: &Session, args: &Stat) -> Result<()> {
         let mut entry = fs.attributes(At::from(path).itself()).await?;
         include_latest_writes(fs, &mut entry).await;
         let measured = fill_in_length(fs, &mut entry).await;
-        session.print(&EntryJson::new(path, &entry, true), || {
+        session.print_unsorted(&entry_as_json(path, &entry, true), || {
             let volume = fs.known_volumes().into_iter().find(|volume| volume.number == entry.volume());
             as_text(path, &entry, volume.as_ref(), &mut NameCache::default())
         })?;

@@ -67,7 +67,7 @@ pub(super) async fn run(session: &Session, args: &StandbyPromote) -> Result<()> 
     let promoted = stop.run_until_cancelled(Box::pin(promote(session, args, &stop))).await;
     lock.release().await.ok();
     let outcome = promoted.ok_or(Interrupted)??;
-    session.print(&outcome, || describe(&outcome))?;
+    session.print_unsorted(&outcome, || describe(&outcome))?;
     if outcome.left_out.is_empty() {
         return Ok(());
     }

@@ -22,7 +22,7 @@ use crate::connection::session::Session;
 use crate::exit::{
     self, IfFound, Interrupted, PartialFailure, error_with_advice, print_to_stderr, usage_error,
 };
-use crate::output::{Verbosity, print_value};
+use crate::output::{Verbosity, print_unsorted};
 use crate::values::date::show_date_from_ms;
 
 /// How often the snapshots are made again because users, keys or bucket settings have changed meanwhile.
@@ -262,7 +262,7 @@ impl Copier<'_> {
             cleared?;
         }
         totals.seconds = started.elapsed().as_secs_f64();
-        print_value(self.is_json, &totals, || {
+        print_unsorted(self.is_json, &totals, || {
             match totals.copy.as_ref().filter(|_| !self.args.quiet && totals.failed.is_empty()) {
                 Some(name) => format!(
                     "copy {name} is complete: {}, {} ({}) sent in {:.1} s",

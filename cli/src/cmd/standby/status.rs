@@ -74,7 +74,9 @@ pub(super) async fn run(session: &Session, _: &StandbyStatus) -> Result<()> {
         directories: copied.chain(missing).collect(),
         copies: store.copy_names().await?,
     };
-    session.print(&status, || describe(&status, promotion.and_then(|promotion| promotion.finished_ms)))?;
+    session.print_unsorted(&status, || {
+        describe(&status, promotion.and_then(|promotion| promotion.finished_ms))
+    })?;
     match role {
         "promoting" => Err(error_with_advice(
             exit::OTHER,

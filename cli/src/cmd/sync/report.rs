@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cmd::transfer::progress::progress_bar;
 use crate::copy::policy::Action;
 use crate::exit::{self, Interrupted, PartialFailure, error_with_advice, print_to_stderr};
-use crate::output::print_value;
+use crate::output::{print_unsorted, print_value};
 
 /// After so many timeouts without a copy between them, the run ends: each further file would wait as long.
 const TIMEOUTS_MAX: u32 = 16;
@@ -224,7 +224,7 @@ impl Report {
                 escape_controls(example)
             ));
         }
-        print_value(self.output.is_json, &*totals, || match (self.output.is_quiet, totals.dry_run) {
+        print_unsorted(self.output.is_json, &*totals, || match (self.output.is_quiet, totals.dry_run) {
             (true, _) => String::new(),
             (false, true) => format!("dry run: {}", totals.describe()),
             (false, false) => format!("{} in {:.1} s", totals.describe(), totals.seconds),

@@ -10,7 +10,7 @@ use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count};
 use super::report::{show_age, show_us, table};
 use crate::args::{self, TopSettings};
 use crate::exit::{self, error_with_advice};
-use crate::output::print_value;
+use crate::output::print_unsorted;
 
 /// A mount answers from its memory. One that takes this long is frozen.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,7 +24,7 @@ pub(crate) async fn run(top: &TopSettings, args: &args::Stats) -> Result<()> {
         return refuse(exit::UNAVAILABLE, "the mount does not answer", step);
     };
     match read? {
-        Ok(statistics) => print_value(args.json || top.json, &statistics, || to_text(&statistics)),
+        Ok(statistics) => print_unsorted(args.json || top.json, &statistics, || to_text(&statistics)),
         Err(error) if error.kind() == ErrorKind::Unsupported => refuse(
             exit::USAGE,
             "no mount of gfs is there, or one of an older release",

@@ -17,7 +17,7 @@ use crate::connection::session::Session;
 use crate::copy::meter::Meter;
 use crate::copy::policy::Action;
 use crate::exit::{self, Interrupted, PartialFailure, print_to_stderr};
-use crate::output::print_json;
+use crate::output::print_unsorted;
 use crate::process::stop_signal::StopSignal;
 
 /// If no master answers, running transfers get this long to remove their incomplete files before they are aborted.
@@ -223,9 +223,7 @@ impl Progress {
         let State { totals, longest_stall, .. } = &mut *self.state.lock();
         totals.seconds = self.started.elapsed().as_secs_f64();
         totals.longest_stall_ms = u64::try_from(longest_stall.as_millis()).unwrap_or(u64::MAX);
-        if session.json {
-            print_json(totals)?;
-        }
+        print_unsorted(session.json, totals, String::new)?;
         outcome?;
         if !session.json && !args.quiet && std::io::stderr().is_terminal() {
             let speed = totals.bytes as f64 / 1e6 / totals.seconds.max(1e-3);

@@ -3,11 +3,10 @@
 use anyhow::Result;
 use gfs_client::fs::{Attributes, Gfs, Usage, Versioning};
 use gfs_proto::text::{shell_quote, show_bytes};
-use serde_json::{Value, json};
 
 use crate::exit::{self, error_with_advice, usage_error};
 use crate::values::entry_setting::Setting;
-use crate::values::retention::{lock_as_json, show_default_retention, show_period};
+use crate::values::retention::{show_default_retention, show_period};
 
 /// Makes those of the changes that are about versions and the lock.
 pub(crate) async fn change(fs: &Gfs, path: &str, directory: &Attributes, changes: &[Setting]) -> Result<()> {
@@ -48,20 +47,6 @@ pub(crate) async fn change(fs: &Gfs, path: &str, directory: &Attributes, changes
         return Err(error_with_advice(exit::USAGE, format!("{path} has no object lock of its own"), step));
     }
     Ok(fs.set_object_lock(path, lock).await.map(drop)?)
-}
-
-pub(crate) fn add_to_json(mut all: Value, usage: &Usage) -> Value {
-    if usage.versioning != Versioning::Off {
-        all["versions"] = json!(usage.versioning.to_string());
-    }
-    if let Some(lock) = usage.object_lock {
-        all["lock"] = lock_as_json(lock);
-    }
-    if usage.versions > 0 {
-        all["old_versions"] = json!(usage.versions);
-        all["old_version_bytes"] = json!(usage.version_bytes);
-    }
-    all
 }
 
 pub(crate) fn lines_of(entry: &Attributes, usage: &Usage) -> Vec<String> {

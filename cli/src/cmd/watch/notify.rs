@@ -9,7 +9,8 @@ use gfs_client::fs::{ClusterOverview, Color, Finding};
 use gfs_gateway::http_post::HttpTarget;
 use gfs_proto::Environment;
 use gfs_proto::pacing::ExponentialBackoff;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
@@ -17,7 +18,7 @@ use super::changes::LastingChanges;
 use super::overview_source::OverviewSource;
 use super::reported_checks::ReportedChecks;
 use crate::args::{Notify, TopSettings};
-use crate::cmd::cluster::health_checks::health_check_as_json;
+use crate::cmd::cluster::health_checks::{HealthCheckJson, health_check_as_json};
 use crate::config::CommandSettings;
 use crate::exit::{self, print_to_stderr, usage_error};
 use crate::output::print_value;
@@ -66,7 +67,7 @@ pub(crate) async fn run(top: &TopSettings, args: &Notify) -> Result<()> {
     let mut source = OverviewSource::new(settings);
     if args.test {
         let overview = source.next().await?;
-        return receiver.deliver(&Report::new(&overview, &overview.findings)).await;
+        return receiver.deliver(&Report::new(&overview, &overview.findings)?).await;
     }
     let mut stop = StopSignal::listen()?;
     tokio::select! {
@@ -95,14 +96,14 @@ async fn watch(
                 waiting.pop_front();
                 print_to_stderr(&format!("gfs: {WAITING_MAX} reports are waiting: dropping the oldest"));
             }
-            waiting.push_back((Report::new(&overview, &due), changes.reported().to_vec()));
+            waiting.push_back((Report::new(&overview, &due)?, changes.reported().to_vec()));
         }
         // A report that waits will be a sign of life too, so heartbeats don't pile up.
         if let Some(period) =
             args.heartbeat.filter(|_| clock.moment() >= next_heartbeat && waiting.is_empty())
         {
             next_heartbeat = clock.moment().plus(period);
-            waiting.push_back((Report::heartbeat(&overview), changes.reported().to_vec()));
+            waiting.push_back((Report::heartbeat(&overview)?, changes.reported().to_vec()));
         }
         while let Some((report, reported)) = waiting.front().filter(|_| clock.moment() >= not_before) {
             match receiver.deliver(report).await {
@@ -129,8 +130,20 @@ async fn watch(
     }
 }
 
+#[derive(Serialize)]
+struct ReportJson<'a> {
+    text: &'a str,
+    cluster: &'a str,
+    at_ms: u64,
+    color: &'static str,
+    headline: String,
+    changes: Vec<HealthCheckJson<'a>>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    heartbeat: bool,
+}
+
 impl Report {
-    fn new(overview: &ClusterOverview, changes: &[Finding]) -> Self {
+    fn new(overview: &ClusterOverview, changes: &[Finding]) -> Result<Self> {
         let cluster = overview.cluster.get(..8).map(|id| format!(" {id}")).unwrap_or_default();
         let headline = format!("gfs{cluster}: {}", overview.headline());
         let describe = |finding: &Finding| match finding.color() {
@@ -143,25 +156,33 @@ impl Report {
             .chain(changes.iter().map(describe))
             .collect::<Vec<_>>()
             .join("\n");
-        let json = json!({
-            // Chats take these three characters for markup.
-            "text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
-            "cluster": overview.cluster,
-            "at_ms": overview.measured_at_ms,
-            "color": overview.color().name(),
-            "headline": overview.headline(),
-            "changes": changes.iter().map(health_check_as_json).collect::<Vec<_>>(),
-        });
-        Self { headline, color: overview.color(), text, json }
+        // Chats take these three characters for markup.
+        let escaped = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+        let json = serde_json::to_value(ReportJson::new(overview, changes, &escaped))?;
+        Ok(Self { headline, color: overview.color(), text, json })
     }
 
-    fn heartbeat(overview: &ClusterOverview) -> Self {
+    fn heartbeat(overview: &ClusterOverview) -> Result<Self> {
         const ALIVE: &str = "gfs notify is running.";
-        let mut report = Self::new(overview, &[]);
-        report.text = format!("{}\n{ALIVE}", report.text);
-        report.json["text"] = report.text.as_str().into();
-        report.json["heartbeat"] = true.into();
-        report
+        let report = Self::new(overview, &[])?;
+        let text = format!("{}\n{ALIVE}", report.text);
+        let json =
+            serde_json::to_value(ReportJson { heartbeat: true, ..ReportJson::new(overview, &[], &text) })?;
+        Ok(Self { text, json, ..report })
+    }
+}
+
+impl<'a> ReportJson<'a> {
+    fn new(overview: &'a ClusterOverview, changes: &'a [Finding], text: &'a str) -> Self {
+        Self {
+            text,
+            cluster: &overview.cluster,
+            at_ms: overview.measured_at_ms,
+            color: overview.color().name(),
+            headline: overview.headline(),
+            changes: changes.iter().map(health_check_as_json).collect(),
+            heartbeat: false,
+        }
     }
 }
 

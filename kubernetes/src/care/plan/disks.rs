@@ -88,10 +88,8 @@ mod tests {
         assert_eq!(plan_lost_disks(&facts), []);
 
         facts.status.chunkservers.push(Chunkserver {
-            id: 20,
-            alive: true,
+            server: gfs_output::Chunkserver { id: 20, alive: true, ..Default::default() },
             ordinal: Some(1),
-            ..Default::default()
         });
         facts.status.chunks_below_goal = Some(4);
         facts.status.chunkservers[1].maintenance_ms = Some(60_000);

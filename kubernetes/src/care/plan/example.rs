@@ -9,19 +9,23 @@ use crate::release::Role;
 
 pub(in crate::care) fn cluster(masters: u32, chunkservers: u32) -> Facts {
     let master = |ordinal: u32| Master {
-        id: 10 + u64::from(ordinal),
-        address: format!("master-{ordinal}"),
-        role: "master".to_owned(),
-        leader: ordinal == 0,
-        lag: Some(0),
+        server: gfs_output::Master {
+            id: 10 + u64::from(ordinal),
+            address: format!("master-{ordinal}"),
+            role: "master".to_owned(),
+            leader: ordinal == 0,
+            lag: Some(0),
+        },
         ordinal: Some(ordinal),
     };
     let chunkserver = |ordinal: u32| Chunkserver {
-        id: 10 + u64::from(ordinal),
-        alive: true,
-        last_heartbeat_ms: Some(0),
+        server: gfs_output::Chunkserver {
+            id: 10 + u64::from(ordinal),
+            alive: true,
+            last_heartbeat_ms: Some(0),
+            ..Default::default()
+        },
         ordinal: Some(ordinal),
-        ..Chunkserver::default()
     };
     Facts {
         groups: Groups {

@@ -64,11 +64,12 @@ pub(super) async fn run(session: &Session, args: &VolumeFill) -> Result<()> {
     check_versions(fs, args, &volume, &source).await?;
     let (to, from) = (escape_controls(&volume.path), escape_controls(&source.path));
     let Closing::Closed(top) = ClosedTop::close(fs, &volume, &source).await? else {
-        return session.print(&FillTotals::default(), || format!("{to} was filled from {from} already"));
+        return session
+            .print_unsorted(&FillTotals::default(), || format!("{to} was filled from {from} already"));
     };
     let filled = stop.run_until_cancelled(Box::pin(fill(session, args, &Arc::new(top), &source))).await;
     let totals = FillTotals { seconds: started.elapsed().as_secs_f64(), ..filled.ok_or(Interrupted)?? };
-    session.print(&totals, || {
+    session.print_unsorted(&totals, || {
         format!(
             "{to} is equal to {from}: {} files, {} directories, {}. Remove {from} when you don't need it any more.\n\
              Mounts, watchers and confined tokens that began at the old directory still use it: start the mounts and watchers again, \
