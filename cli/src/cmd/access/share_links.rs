@@ -3,12 +3,13 @@
 use anyhow::Result;
 use gfs_client::fs::{LinkSecret, ShareLink};
 use gfs_proto::text::escape_controls;
-use serde_json::json;
+use serde::Serialize;
 
 use crate::args::{Share, ShareList, ShareRevoke, TopSettings};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, failed_with};
 use crate::files::remote_path::normalize_path;
+use crate::output::results::AccessResult;
 use crate::values::date::{show_date_from_ms, to_unix_ms};
 
 pub(crate) async fn run(top: &TopSettings, args: Share) -> Result<()> {
@@ -18,12 +19,28 @@ pub(crate) async fn run(top: &TopSettings, args: Share) -> Result<()> {
     }
 }
 
+#[derive(Serialize)]
+struct LinkJson<'a> {
+    id: &'a str,
+    path: &'a str,
+    user: &'a str,
+    key: Option<&'a str>,
+    paused: Option<&'a str>,
+    created_ms: u64,
+    expires_ms: u64,
+}
+
 async fn list(session: &Session, args: &ShareList) -> Result<()> {
     session.fs.share_links(&normalize_path(&args.path)).await?.iter().try_for_each(|link| {
-        let value = json!({
-            "id": link.id, "path": link.path, "user": link.user, "key": link.key, "paused": link.paused,
-            "created_ms": to_unix_ms(link.created), "expires_ms": to_unix_ms(link.expires),
-        });
+        let value = LinkJson {
+            id: &link.id,
+            path: &link.path,
+            user: &link.user,
+            key: link.key.as_deref(),
+            paused: link.paused.as_deref(),
+            created_ms: to_unix_ms(link.created),
+            expires_ms: to_unix_ms(link.expires),
+        };
         session.print(&value, || escape_controls(&as_line(link)).to_string())
     })
 }
@@ -48,9 +65,9 @@ async fn revoke(session: &Session, args: &ShareRevoke) -> Result<()> {
     let mut outcome = Ok(());
     for id in args.ids.iter().map(|typed| id_in(typed.trim())) {
         match session.fs.revoke_share_link(&id).await {
-            Ok(()) => {
-                session.print(&json!({"id": id, "revoked": true}), || format!("the link {id} has ended"))?
-            }
+            Ok(()) => session.print(&AccessResult::LinkRevoked { id: &id, revoked: true }, || {
+                format!("the link {id} has ended")
+            })?,
             Err(error) if failed_with!(error, NotFound) => {
                 outcome = outcome.and(Err(exit::with_advice(error, "`gfs share list` shows the links")));
             }

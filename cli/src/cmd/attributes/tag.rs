@@ -4,17 +4,17 @@ use anyhow::{Result, ensure};
 use gfs_client::fs::{EntryId, Gfs};
 use gfs_gateway::object_metadata::ObjectMetadata;
 use gfs_proto::text::escape_controls;
-use serde_json::json;
 
 use crate::args::Tag;
 use crate::connection::session::Session;
 use crate::exit::usage_error;
 use crate::files::remote_path::normalize_path;
+use crate::output::results::FileResult;
 
 pub(crate) async fn run(session: &Session, args: &Tag) -> Result<()> {
     let path = normalize_path(&args.path);
     let ObjectMetadata { content_type, tags } = change(&session.fs, args, &path, None).await?;
-    session.print(&json!({"path": path, "content_type": content_type, "tags": tags}), || {
+    session.print(&FileResult::Tags { path: &path, content_type: &content_type, tags: &tags }, || {
         let mut lines = vec![format!("content type: {}", escape_controls(&content_type))];
         lines.extend(tags.iter().map(|(name, value)| escape_controls(&format!("{name}={value}"))));
         lines.join("\n")

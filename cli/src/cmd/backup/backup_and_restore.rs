@@ -9,7 +9,7 @@ use gfs_master::raft;
 use gfs_proto::retry::Backoff;
 use gfs_proto::text::{escape_controls, shell_quote, show_bytes};
 use gfs_proto::{Environment, Error, Retry};
-use serde_json::json;
+use serde::Serialize;
 use tokio::io::{AsyncSeekExt, AsyncWrite, AsyncWriteExt};
 
 use crate::args::{Backup, Restore, TopSettings};
@@ -21,6 +21,7 @@ use crate::connection::session::Session;
 use crate::exit::{self, Interrupted, error_with_advice, failed_with, usage_error};
 use crate::files::local_temp_file::{PRIVATE_MODE, TemporaryFile, already_exists_error};
 use crate::files::remote_path::normalize_path;
+use crate::output::results::ClusterResult;
 use crate::output::{ProgressLine, print_json, print_line};
 use crate::process::stop_signal::StopSignal;
 use crate::values::date::show_date_from_ms;
@@ -128,6 +129,15 @@ fn volumes_to_back_up(session: &Session) -> Vec<Volume> {
     session.fs.known_volumes().into_iter().filter(|volume| volume.state != VolumeState::Leaving).collect()
 }
 
+#[derive(Serialize)]
+struct BackupJson<'a> {
+    file: &'a Path,
+    bytes: u64,
+    encrypted_to: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    volume: Option<&'a str>,
+}
+
 /// Writes the file of one group, and prints its line.
 async fn write_file(session: &Session, part: &Part, keys: &[PublicKey], force: bool) -> Result<()> {
     let file = &part.file;
@@ -142,10 +152,7 @@ async fn write_file(session: &Session, part: &Part, keys: &[PublicKey], force: b
     };
     let bytes = written.await.with_context(|| file.display().to_string())?;
     let keys: Vec<String> = keys.iter().map(PublicKey::to_string).collect();
-    let mut value = json!({"file": file, "bytes": bytes, "encrypted_to": keys});
-    if let Some(path) = &part.volume {
-        value["volume"] = json!(path);
-    }
+    let value = BackupJson { file, bytes, encrypted_to: &keys, volume: part.volume.as_deref() };
     session.print(&value, || {
         let volume = part.volume.as_ref().map(|path| format!("volume {}, ", escape_controls(path)));
         let encrypted =
@@ -307,9 +314,11 @@ pub(crate) async fn restore(top: &TopSettings, args: &Restore) -> Result<()> {
     let founded = raft::restore_with_access(source, &data, &listen, access, &Environment::real()).await?;
     drop(progress);
     if args.json || top.json {
-        return print_json(&json!({
-            "cluster": founded.cluster.to_string(), "master": founded.master.raw(), "date_ms": founded.date.raw(),
-        }));
+        return print_json(&ClusterResult::Restored {
+            cluster: founded.cluster.to_string(),
+            master: founded.master.raw(),
+            date_ms: founded.date.raw(),
+        });
     }
     print_line(&format!(
         "restored: cluster {}, as it was at {}\nstart its first master: gfs master --data {} --listen {}\n{}\n\

@@ -4,7 +4,6 @@ use std::io::{ErrorKind, Read, Write};
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use serde_json::json;
 use tokio::io::AsyncWriteExt;
 
 use crate::args::{BackupKey, TopSettings};
@@ -12,6 +11,7 @@ use crate::cmd::backup::encryption::{PrivateKey, PublicKey};
 use crate::config::toml_file::decode_utf8_or_utf16;
 use crate::exit::usage_error;
 use crate::files::local_temp_file::{PRIVATE_MODE, TemporaryFile};
+use crate::output::results::ClusterResult;
 use crate::output::{print_json, print_line};
 
 /// The file with the public keys to which backups are encrypted, unless `--encrypt-to` is given.
@@ -38,7 +38,7 @@ pub(crate) async fn run(top: &TopSettings, args: &BackupKey) -> Result<()> {
     for key in read_private_keys(file)? {
         let public = key.public_key().to_string();
         if args.json || top.json {
-            print_json(&json!({"file": file, "public_key": public, "created": is_new}))?;
+            print_json(&ClusterResult::BackupKey { file, public_key: &public, created: is_new })?;
         } else {
             print_line(&public)?;
         }

@@ -9,11 +9,11 @@ use gfs_master::raft;
 use gfs_proto::Environment;
 use gfs_proto::path::FilePath;
 use gfs_proto::text::{escape_controls, shell_quote};
-use serde_json::json;
 
 use crate::args::{Restore, TopSettings};
 use crate::config::invitation;
 use crate::exit::{self, error_with_advice, usage_error};
+use crate::output::results::ClusterResult;
 use crate::output::{ProgressLine, print_value};
 use crate::values::address;
 use crate::values::date::show_date_from_ms;
@@ -88,8 +88,12 @@ pub(super) async fn restore(
                     needs --invited with what `gfs invite master` prints";
         return Err(error_with_advice(exit::code_of(&error), what, step));
     }
-    let value = json!({"cluster": founded.cluster.to_string(), "master": founded.master.raw(),
-                       "date_ms": founded.date.raw(), "volume": path});
+    let value = ClusterResult::VolumeRestored {
+        cluster: founded.cluster.to_string(),
+        master: founded.master.raw(),
+        date_ms: founded.date.raw(),
+        volume: path,
+    };
     print_value(args.json || top.json, &value, || {
         let path = escape_controls(&shell_quote(path));
         format!(

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use gfs_client::fs::{File, StoredChunk};
 use gfs_client::{Chunk, Comparison, ReplicaSums, Server};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::args::Chunks;
 use crate::connection::session::Session;
@@ -43,21 +43,43 @@ async fn verify_replicas(session: &Session, file: &File, chunks: &[Chunk]) -> Re
     }
 }
 
-fn comparison_as_json(compared: &Comparison) -> Value {
-    let replicas = compared.replicas.iter().map(|replica| {
-        json!({"server": replica.server.id.raw(), "address": replica.server.address,
-               "length": replica.length, "sealed": replica.sealed,
-               "error": replica.error.as_ref().map(ToString::to_string)})
+#[derive(Serialize)]
+struct ComparedReplicaJson<'a> {
+    server: u64,
+    address: &'a str,
+    length: u32,
+    sealed: bool,
+    error: Option<String>,
+}
+
+#[derive(Serialize)]
+struct ComparisonJson<'a> {
+    index: u32,
+    handle: u64,
+    version: u64,
+    goal: u32,
+    verdict: &'a str,
+    differing_blocks: Vec<u32>,
+    replicas: Vec<ComparedReplicaJson<'a>>,
+}
+
+fn comparison_as_json(compared: &Comparison) -> ComparisonJson<'_> {
+    let replicas = compared.replicas.iter().map(|replica| ComparedReplicaJson {
+        server: replica.server.id.raw(),
+        address: &replica.server.address,
+        length: replica.length,
+        sealed: replica.sealed,
+        error: replica.error.as_ref().map(ToString::to_string),
     });
-    json!({
-        "index": compared.chunk.index.raw(),
-        "handle": compared.chunk.handle.raw(),
-        "version": compared.chunk.version.raw(),
-        "goal": compared.chunk.goal,
-        "verdict": describe_comparison(compared),
-        "differing_blocks": compared.differing_blocks(),
-        "replicas": replicas.collect::<Vec<_>>(),
-    })
+    ComparisonJson {
+        index: compared.chunk.index.raw(),
+        handle: compared.chunk.handle.raw(),
+        version: compared.chunk.version.raw(),
+        goal: compared.chunk.goal,
+        verdict: describe_comparison(compared),
+        differing_blocks: compared.differing_blocks(),
+        replicas: replicas.collect(),
+    }
 }
 
 fn describe_comparison(compared: &Comparison) -> &'static str {
@@ -86,19 +108,39 @@ fn comparison_as_text(compared: &Comparison) -> String {
     )
 }
 
-fn as_json(StoredChunk { chunk, code, .. }: &StoredChunk) -> Value {
-    let replicas = chunk.replicas.iter().map(|server| {
-        json!({"server": server.id.raw(), "address": server.address, "rack": server.rack,
-               "primary": Some(server.id) == chunk.primary})
+#[derive(Serialize)]
+struct ReplicaJson<'a> {
+    server: u64,
+    address: &'a str,
+    rack: &'a str,
+    primary: bool,
+}
+
+#[derive(Serialize)]
+struct ChunkJson<'a> {
+    index: u32,
+    handle: u64,
+    version: u64,
+    goal: u32,
+    code: Option<String>,
+    replicas: Vec<ReplicaJson<'a>>,
+}
+
+fn as_json(StoredChunk { chunk, code, .. }: &StoredChunk) -> ChunkJson<'_> {
+    let replicas = chunk.replicas.iter().map(|server| ReplicaJson {
+        server: server.id.raw(),
+        address: &server.address,
+        rack: &server.rack,
+        primary: Some(server.id) == chunk.primary,
     });
-    json!({
-        "index": chunk.index.raw(),
-        "handle": chunk.handle.raw(),
-        "version": chunk.version.raw(),
-        "goal": chunk.goal,
-        "code": code.map(|code| code.to_string()),
-        "replicas": replicas.collect::<Vec<_>>(),
-    })
+    ChunkJson {
+        index: chunk.index.raw(),
+        handle: chunk.handle.raw(),
+        version: chunk.version.raw(),
+        goal: chunk.goal,
+        code: code.map(|code| code.to_string()),
+        replicas: replicas.collect(),
+    }
 }
 
 fn as_text(StoredChunk { chunk, code, .. }: &StoredChunk) -> String {

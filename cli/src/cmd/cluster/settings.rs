@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use anyhow::Result;
 use gfs_proto::text::{show_bytes, show_rough_duration};
-use serde_json::json;
 
 use crate::args::ClusterSet;
 use crate::connection::session::Session;
+use crate::output::results::ClusterResult;
 
 pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Result<()> {
     if let Some(replicas) = args.min_replicas {
         session.fs.admin().set_min_replicas(replicas).await?;
-        session.print(&json!({"min_replicas": replicas}), || {
+        session.print(&ClusterResult::MinReplicas { min_replicas: replicas }, || {
             format!("chunks can be written with {replicas} live replicas, or with all if fewer are wanted")
         })?;
     }
@@ -21,30 +21,33 @@ pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Res
     }
     if let Some(rate) = args.repair_rate {
         session.fs.admin().set_repair_rate(rate).await?;
-        session.print(&json!({"repair_bytes_per_second": rate}), || {
+        session.print(&ClusterResult::RepairRate { repair_bytes_per_second: rate }, || {
             format!("each chunkserver copies up to {} per second for repairs", show_bytes(rate))
         })?;
     }
     if let Some(allowed) = args.deletions {
         session.fs.admin().set_deletions(allowed).await?;
-        session.print(&json!({"deletions": allowed}), || {
+        session.print(&ClusterResult::Deletions { deletions: allowed }, || {
             let verb = if allowed { "are deleted" } else { "stay, until `gfs cluster set --deletions true`" };
             format!("surplus replicas and expired trash {verb}")
         })?;
     }
     if let Some(period) = args.backup_every {
         session.fs.admin().set_backup_period(period).await?;
-        session.print(&json!({"backup_every_ms": u64::try_from(period.as_millis()).ok()}), || {
-            if period.is_zero() {
-                "no backup is expected".to_owned()
-            } else {
-                format!("a backup is expected every {}", show_rough_duration(period))
-            }
-        })?;
+        session.print(
+            &ClusterResult::BackupPeriod { backup_every_ms: u64::try_from(period.as_millis()).ok() },
+            || {
+                if period.is_zero() {
+                    "no backup is expected".to_owned()
+                } else {
+                    format!("a backup is expected every {}", show_rough_duration(period))
+                }
+            },
+        )?;
     }
     if let Some(hold) = args.hold_version {
         let version = session.fs.admin().hold_version(hold).await?;
-        session.print(&json!({"version": version, "version_held": hold}), || {
+        session.print(&ClusterResult::VersionHold { version, version_held: hold }, || {
             if hold {
                 format!("the cluster stays at version {version}")
             } else {
@@ -57,7 +60,7 @@ pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Res
 
 async fn set_lost_after(session: &Session, time: Duration) -> Result<()> {
     session.fs.admin().set_lost_after(time).await?;
-    session.print(&json!({"lost_after_ms": u64::try_from(time.as_millis()).ok()}), || {
+    session.print(&ClusterResult::LostAfter { lost_after_ms: u64::try_from(time.as_millis()).ok() }, || {
         format!("replicas of a silent chunkserver are replaced after {}", show_rough_duration(time))
     })
 }

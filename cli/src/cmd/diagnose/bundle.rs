@@ -9,7 +9,6 @@ use anyhow::{Context, Result};
 use futures::StreamExt;
 use gfs_client::fs::{self, Admin, Durability, ErrorKind, ProcessReport};
 use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
-use serde_json::json;
 
 use super::{SERVERS_AT_A_TIME, describe_silence};
 use crate::args::{self, Bundle, TopSettings};
@@ -18,6 +17,7 @@ use crate::connection::session::Session;
 use crate::exit;
 use crate::files::local_temp_file::{TemporaryFile, already_exists_error};
 use crate::output::print_value;
+use crate::output::results::ClusterResult;
 use crate::values::date::{show_date, show_date_from_ms};
 use crate::values::local_path;
 
@@ -53,8 +53,12 @@ pub(crate) async fn run(top: &TopSettings, args: &Bundle) -> Result<()> {
     let Attendance { answered, silent, failure } =
         write_bundle(settings, &mut BufWriter::new(file.into_std().await)).await?;
     temporary.rename_into_place(&path, args.force).with_context(cannot_write)?;
-    let json =
-        json!({"file": path.display().to_string(), "servers": answered, "silent": silent, "error": failure});
+    let json = ClusterResult::Bundle {
+        file: path.display().to_string(),
+        servers: answered,
+        silent: &silent,
+        error: failure.as_deref(),
+    };
     print_value(is_json, &json, || {
         let missing = match &failure {
             Some(why) => format!("\nNo server could be asked: {why}"),

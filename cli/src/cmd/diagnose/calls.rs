@@ -7,7 +7,8 @@ use gfs_proto::call_log::{CallRecord, MergedRecords, messages_as_json};
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::text::escape_controls;
 use gfs_proto::trace::TraceId;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
 use crate::args::{Calls, TopSettings};
 use crate::exit::{print_to_stderr, usage_error};
@@ -69,26 +70,54 @@ fn has_field(message: &Value, name: &str, value: &Value) -> bool {
     }
 }
 
-fn to_json(record: &CallRecord, [request, reply]: &[Value; 2]) -> Value {
+#[derive(Serialize)]
+struct HeadJson {
+    handle: u64,
+    version: u64,
+    offset: u32,
+}
+
+#[derive(Serialize)]
+struct CallJson<'a> {
+    began_us: u64,
+    took_us: u64,
+    server: &'a str,
+    peer: &'a str,
+    user: Option<String>,
+    trail: Option<TraceId>,
+    call: &'a str,
+    head: Option<HeadJson>,
+    request: &'a Value,
+    reply: &'a Value,
+    request_bytes: u64,
+    reply_bytes: u64,
+    error: Option<String>,
+    error_text: Option<String>,
+}
+
+fn to_json<'a>(record: &'a CallRecord, [request, reply]: &'a [Value; 2]) -> CallJson<'a> {
     let unless_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
-    let head = (record.handle > 0)
-        .then(|| json!({"handle": record.handle, "version": record.version, "offset": record.offset}));
-    json!({
-        "began_us": record.began_us,
-        "took_us": record.took_us,
-        "server": record.server,
-        "peer": record.peer,
-        "user": unless_empty(&record.user),
-        "trail": TraceId::from_raw(record.trail),
-        "call": record.call,
-        "head": head,
-        "request": request,
-        "reply": reply,
-        "request_bytes": record.request_bytes,
-        "reply_bytes": record.reply_bytes,
-        "error": unless_empty(&record.error),
-        "error_text": unless_empty(&record.error_text),
-    })
+    let head = (record.handle > 0).then_some(HeadJson {
+        handle: record.handle,
+        version: record.version,
+        offset: record.offset,
+    });
+    CallJson {
+        began_us: record.began_us,
+        took_us: record.took_us,
+        server: &record.server,
+        peer: &record.peer,
+        user: unless_empty(&record.user),
+        trail: TraceId::from_raw(record.trail),
+        call: &record.call,
+        head,
+        request,
+        reply,
+        request_bytes: record.request_bytes,
+        reply_bytes: record.reply_bytes,
+        error: unless_empty(&record.error),
+        error_text: unless_empty(&record.error_text),
+    }
 }
 
 fn to_text(record: &CallRecord, [request, reply]: &[Value; 2]) -> String {

@@ -7,12 +7,24 @@ use futures::StreamExt;
 use gfs_client::fs::{ProcessReport, ServerProcess};
 use gfs_proto::process::LogFilter;
 use gfs_proto::text::{escape_controls, show_rough_duration};
-use serde_json::json;
+use serde::Serialize;
 
 use super::{SERVERS_AT_A_TIME, describe_silence};
 use crate::args::Log;
 use crate::connection::session::Session;
 use crate::exit::{self, PartialFailure, error_with_advice};
+
+#[derive(Serialize)]
+struct FilterJson<'a> {
+    server: &'a str,
+    address: &'a str,
+    filter: Option<&'a String>,
+    added: Option<&'a String>,
+    added_for_ms: Option<u64>,
+    error: Option<&'a String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    volume: Option<&'a str>,
+}
 
 pub(crate) async fn run(session: &Session, args: &Log) -> Result<()> {
     let admin = &session.fs.admin();
@@ -31,17 +43,15 @@ pub(crate) async fn run(session: &Session, args: &Log) -> Result<()> {
         failed += u64::from(answer.is_err());
         let report = answer.as_ref().ok();
         let added = report.filter(|report| !report.added_filter.is_empty());
-        let mut json = json!({
-            "server": process.id,
-            "address": process.address,
-            "filter": report.map(|report| &report.usual_filter),
-            "added": added.map(|report| &report.added_filter),
-            "added_for_ms": added.map(|report| report.added_for_ms),
-            "error": answer.as_ref().err(),
-        });
-        if let Some(path) = process.volume() {
-            json["volume"] = path.into();
-        }
+        let json = FilterJson {
+            server: &process.id,
+            address: &process.address,
+            filter: report.map(|report| &report.usual_filter),
+            added: added.map(|report| &report.added_filter),
+            added_for_ms: added.map(|report| report.added_for_ms),
+            error: answer.as_ref().err(),
+            volume: process.volume(),
+        };
         let volume = process.volume().map(|path| format!(" (volume {path})")).unwrap_or_default();
         let state = answer.as_ref().map_or_else(|why| format!("no answer: {why}"), describe_filter);
         session.print(&json, || {

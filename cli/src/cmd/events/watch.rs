@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use gfs_client::fs::{ErrorKind, Event, EventBookmark, EventKind, Events, Kind};
 use gfs_proto::text::escape_controls;
-use serde_json::json;
+use serde::Serialize;
 use tokio::io::AsyncWriteExt;
 
 use crate::args::Watch;
@@ -89,19 +89,33 @@ async fn next_event(events: &mut Events, args: &Watch) -> Result<Option<Event>> 
     Ok(events.next().await?)
 }
 
+#[derive(Serialize)]
+struct EventJson<'a> {
+    event: &'static str,
+    path: &'a str,
+    moved_from: Option<&'a str>,
+    kind: &'static str,
+    id: u64,
+    bytes: Option<u64>,
+    has_entries: bool,
+    version: Option<&'a str>,
+    time_ms: u64,
+    bookmark: &'a EventBookmark,
+}
+
 fn print_event(session: &Session, event: &Event, bookmark: &EventBookmark) -> Result<()> {
-    let value = json!({
-        "event": event.kind.name(),
-        "path": event.path,
-        "moved_from": event.moved_from,
-        "kind": kind_name(event.entry_kind),
-        "id": event.id.raw(),
-        "bytes": event.length,
-        "has_entries": event.has_entries,
-        "version": event.version,
-        "time_ms": to_unix_ms(event.time),
-        "bookmark": bookmark,
-    });
+    let value = EventJson {
+        event: event.kind.name(),
+        path: &event.path,
+        moved_from: event.moved_from.as_deref(),
+        kind: kind_name(event.entry_kind),
+        id: event.id.raw(),
+        bytes: event.length,
+        has_entries: event.has_entries,
+        version: event.version.as_deref(),
+        time_ms: to_unix_ms(event.time),
+        bookmark,
+    };
     session.print(&value, || {
         let slash = if event.entry_kind == Kind::Directory { "/" } else { "" };
         let show = |path: &str| format!("{}{slash}", escape_controls(path.trim_end_matches('/')));

@@ -10,12 +10,13 @@ use gfs_gateway::webhooks::{self, Webhook, arn_of};
 use gfs_proto::path::FilePath;
 use gfs_proto::pb::EventQueue;
 use gfs_proto::text::{escape_controls, show_rough_duration};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::args::{self, TopSettings, WebhookAdd, WebhookList, WebhookRemove, WebhookSkip};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{EXISTS, NOT_FOUND, USAGE, error_with_advice, failed_with, usage_error};
 use crate::files::remote_path::normalize_path;
+use crate::output::results::FileResult;
 use crate::process::secret_input::first_line;
 
 pub(crate) async fn run(top: &TopSettings, args: args::Webhook) -> Result<()> {
@@ -117,7 +118,7 @@ async fn skip(session: &Session, args: &WebhookSkip) -> Result<()> {
         ));
     };
     webhooks::skip_failing_event(&session.fs, queue).await?;
-    session.print(&json!({"webhook": name, "bucket": path, "skip_requested": true}), || {
+    session.print(&FileResult::EventSkipped { webhook: name, bucket: &path, skip_requested: true }, || {
         "The gateway drops the failing event in a few seconds, and logs its key.".to_owned()
     })
 }
@@ -144,27 +145,45 @@ async fn remove(session: &Session, args: &WebhookRemove) -> Result<()> {
         Err(SettingsError::Cluster(error)) => return Err(error.into()),
         removed => removed?,
     }
-    session.print(&json!({"webhook": name, "removed": true}), String::new)
+    session.print(&FileResult::WebhookRemoved { webhook: name, removed: true }, String::new)
+}
+
+#[derive(Serialize)]
+struct QueueJson<'a> {
+    path: &'a str,
+    waiting: u64,
+    behind_ms: u64,
+    has_sender: bool,
+    error: Option<&'a String>,
+    lost: u64,
+    has_volume_below: bool,
+}
+
+#[derive(Serialize)]
+struct WebhookJson<'a> {
+    webhook: &'a str,
+    arn: String,
+    origin: String,
+    r#for: &'a str,
+    buckets: Vec<QueueJson<'a>>,
 }
 
 /// A webhook as JSON, without its secrets.
-fn as_json(webhook: &Webhook, queues: &[&EventQueue]) -> Value {
-    let bucket = |queue: &&EventQueue| {
-        json!({
-            "path": queue.path,
-            "waiting": queue.waiting,
-            "behind_ms": queue.behind_ms,
-            "has_sender": queue.sender != 0,
-            "error": Some(&queue.error).filter(|error| !error.is_empty()),
-            "lost": queue.lost,
-            "has_volume_below": queue.has_volume_below,
-        })
+fn as_json<'a>(webhook: &'a Webhook, queues: &'a [&'a EventQueue]) -> WebhookJson<'a> {
+    let bucket = |queue: &&'a EventQueue| QueueJson {
+        path: &queue.path,
+        waiting: queue.waiting,
+        behind_ms: queue.behind_ms,
+        has_sender: queue.sender != 0,
+        error: Some(&queue.error).filter(|error| !error.is_empty()),
+        lost: queue.lost,
+        has_volume_below: queue.has_volume_below,
     };
-    json!({
-        "webhook": webhook.name,
-        "arn": arn_of(&webhook.name),
-        "origin": webhook.origin(),
-        "for": webhook.for_path,
-        "buckets": queues.iter().map(bucket).collect::<Vec<_>>(),
-    })
+    WebhookJson {
+        webhook: &webhook.name,
+        arn: arn_of(&webhook.name),
+        origin: webhook.origin(),
+        r#for: &webhook.for_path,
+        buckets: queues.iter().map(bucket).collect(),
+    }
 }

@@ -4,7 +4,7 @@ use anyhow::Result;
 use futures::TryStreamExt;
 use gfs_client::fs::{Kind, Usage};
 use gfs_proto::text::{escape_controls, show_bytes};
-use serde_json::json;
+use serde::Serialize;
 
 use crate::args::Du;
 use crate::connection::reachability::leader_probe;
@@ -13,6 +13,7 @@ use crate::exit::{failed_with, print_to_stderr};
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME, for_each_path};
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::remote_path::full_path;
+use crate::output::results::OldVersions;
 use crate::values::units::show_bytes_short;
 
 pub(crate) async fn run(session: &Session, args: &Du) -> Result<()> {
@@ -77,13 +78,24 @@ async fn print_subdirectories(
     Ok(())
 }
 
+#[derive(Serialize)]
+struct UsageJson<'a> {
+    path: &'a str,
+    bytes: u64,
+    files: u64,
+    directories: u64,
+    #[serde(flatten)]
+    old_versions: Option<OldVersions>,
+}
+
 fn print_usage(session: &Session, args: &Du, path: &str, usage: &Usage) -> Result<()> {
-    let mut value =
-        json!({"path": path, "bytes": usage.bytes, "files": usage.files, "directories": usage.directories});
-    if usage.versions > 0 {
-        value["old_versions"] = json!(usage.versions);
-        value["old_version_bytes"] = json!(usage.version_bytes);
-    }
+    let value = UsageJson {
+        path,
+        bytes: usage.bytes,
+        files: usage.files,
+        directories: usage.directories,
+        old_versions: OldVersions::of(usage),
+    };
     session.print(&value, || {
         let bytes = usage.bytes.saturating_add(if args.versions { usage.version_bytes } else { 0 });
         let size = if args.human_readable { show_bytes_short(bytes) } else { bytes.to_string() };

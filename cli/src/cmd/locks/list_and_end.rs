@@ -7,12 +7,13 @@ use gfs_client::fs::{ClusterOverview, EntryId, Gfs, ListedLock, LockList};
 use gfs_proto::id::ClientId;
 use gfs_proto::locks::SILENCE_SHOWN_MS;
 use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::args::Locks;
 use crate::connection::session::Session;
 use crate::exit::{failed_with, print_to_stderr, with_advice};
 use crate::files::remote_path::{join_path, normalize_path};
+use crate::output::results::FileResult;
 use crate::output::{print_json, print_line};
 
 const HEADINGS: [&str; 6] = ["STATE", "FOR", "LOCK", "SESSION", "CLIENT", "PATH"];
@@ -21,7 +22,7 @@ pub(crate) async fn run(session: &Session, args: &Locks) -> Result<()> {
     if let Some(holder) = args.end {
         end_holder(&session.fs, holder).await?;
         let text = || format!("ended {holder}; its locks pass on in a few seconds");
-        return session.print(&json!({"session": holder.raw()}), text);
+        return session.print(&FileResult::SessionEnded { session: holder.raw() }, text);
     }
     let list = fetch(&session.fs, &normalize_path(args.path.as_deref().unwrap_or("/"))).await?;
     if session.json {
@@ -82,22 +83,39 @@ fn mode_of(lock: &ListedLock) -> &'static str {
     if lock.is_exclusive { "exclusive" } else { "shared" }
 }
 
-fn as_json(lock: &ListedLock) -> Value {
-    json!({
-        "path": (!lock.path.is_empty()).then_some(&lock.path),
-        "id": lock.file,
-        "state": state_of(lock),
-        "kind": if lock.is_fcntl { "fcntl" } else { "flock" },
-        "mode": mode_of(lock),
-        "start": lock.start,
-        "end": lock.end,
-        "session": lock.session,
-        "client": lock.name,
-        "user": (!lock.user.is_empty()).then_some(&lock.user),
-        "age_ms": lock.age_ms,
-        "token": (!lock.is_waiting).then_some(lock.token),
-        "silent_ms": (!lock.is_waiting).then_some(lock.silent_ms),
-    })
+#[derive(Serialize)]
+struct LockJson<'a> {
+    path: Option<&'a String>,
+    id: u64,
+    state: &'static str,
+    kind: &'a str,
+    mode: &'static str,
+    start: u64,
+    end: Option<u64>,
+    session: u64,
+    client: &'a str,
+    user: Option<&'a String>,
+    age_ms: u64,
+    token: Option<u64>,
+    silent_ms: Option<u64>,
+}
+
+fn as_json(lock: &ListedLock) -> LockJson<'_> {
+    LockJson {
+        path: (!lock.path.is_empty()).then_some(&lock.path),
+        id: lock.file,
+        state: state_of(lock),
+        kind: if lock.is_fcntl { "fcntl" } else { "flock" },
+        mode: mode_of(lock),
+        start: lock.start,
+        end: lock.end,
+        session: lock.session,
+        client: &lock.name,
+        user: (!lock.user.is_empty()).then_some(&lock.user),
+        age_ms: lock.age_ms,
+        token: (!lock.is_waiting).then_some(lock.token),
+        silent_ms: (!lock.is_waiting).then_some(lock.silent_ms),
+    }
 }
 
 fn as_cells(lock: &ListedLock) -> [String; 6] {

@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use gfs_client::fs::Attributes;
-use serde_json::json;
 
 use crate::args::Mkdir;
 use crate::connection::reachability::leader_probe;
@@ -10,6 +9,7 @@ use crate::connection::session::Session;
 use crate::files::for_each_path::{REQUESTS_AT_A_TIME, for_each_path_concurrently};
 use crate::files::patterns::literal_paths;
 use crate::files::umask::NewModes;
+use crate::output::results::FileResult;
 
 pub(crate) async fn run(session: &Session, args: &Mkdir) -> Result<()> {
     let fs = &session.fs;
@@ -19,7 +19,7 @@ pub(crate) async fn run(session: &Session, args: &Mkdir) -> Result<()> {
         REQUESTS_AT_A_TIME,
         leader_probe(fs),
         async |path| make(&modes, args, path).await,
-        |path, entry| session.print(&json!({"path": path, "id": entry.id.raw()}), String::new),
+        |path, entry| session.print(&FileResult::Created { path, id: entry.id.raw() }, String::new),
     )
     .await
 }

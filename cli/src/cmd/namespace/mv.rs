@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use gfs_client::fs::{At, Attributes, Error};
-use serde_json::json;
 
 use crate::args::Mv;
 use crate::connection::reachability::leader_probe;
@@ -11,6 +10,7 @@ use crate::exit::{IfFound, usage_error};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::remote_path::{base_name, join_path, normalize_path, not_a_directory_error};
+use crate::output::results::FileResult;
 
 pub(crate) async fn run(session: &Session, args: &Mv) -> Result<()> {
     let fs = &session.fs;
@@ -36,7 +36,7 @@ pub(crate) async fn run(session: &Session, args: &Mv) -> Result<()> {
         let rename = fs.rename(source, &target);
         let rename = if args.force { rename.replace() } else { rename };
         rename.await?;
-        session.print(&json!({"source": source, "target": target}), String::new)
+        session.print(&FileResult::Moved { source, target: &target }, String::new)
     })
     .await
 }

@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use gfs_client::fs::{Gfs, Remove};
-use serde_json::json;
 
 use crate::args::Rm;
 use crate::cmd::versions;
@@ -11,6 +10,7 @@ use crate::connection::session::Session;
 use crate::exit::{self, failed_with};
 use crate::files::for_each_path::{REQUESTS_AT_A_TIME, for_each_path_concurrently};
 use crate::files::patterns::{PathUse, expand_patterns};
+use crate::output::results::FileResult;
 
 pub(crate) async fn run(session: &Session, args: &Rm) -> Result<()> {
     if args.id.is_some() || args.all_versions {
@@ -30,7 +30,7 @@ pub(crate) async fn run(session: &Session, args: &Rm) -> Result<()> {
             Err(error) if failed_with!(error, NotFound) && args.force => Ok(false),
             Err(error) => Err(error.into()),
         },
-        |path, removed| session.print(&json!({"path": path, "removed": removed}), String::new),
+        |path, removed| session.print(&FileResult::Removed { path, removed }, String::new),
     )
     .await
 }

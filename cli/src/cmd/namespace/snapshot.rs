@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use gfs_client::fs::{Cause, Error, Gfs, Versioning};
-use serde_json::json;
 
 use crate::args::Snapshot;
 use crate::connection::session::Session;
@@ -10,6 +9,7 @@ use crate::exit::{self, failed_with, print_to_stderr};
 use crate::files::patterns::{PathUse, expand_to_one_path};
 use crate::files::remote_path::normalize_path;
 use crate::output::ProgressLine;
+use crate::output::results::FileResult;
 
 /// Copies a file or directory. The copy shares chunks with the original until either is changed.
 pub(crate) async fn run(session: &Session, args: &Snapshot) -> Result<()> {
@@ -25,7 +25,7 @@ pub(crate) async fn run(session: &Session, args: &Snapshot) -> Result<()> {
             "gfs: {target} has only the current files: old versions, object locks and their settings stay with {source}"
         ));
     }
-    session.print(&json!({"source": source, "target": target, "id": id.raw()}), String::new)
+    session.print(&FileResult::Copied { source, target, id: id.raw() }, String::new)
 }
 
 async fn has_versions_or_lock(fs: &Gfs, path: &str) -> Result<bool, Error> {

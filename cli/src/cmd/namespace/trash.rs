@@ -4,7 +4,7 @@ use anyhow::Result;
 use futures::TryStreamExt;
 use gfs_client::fs::{At, Error, File, Kind, Trashed, VersionId};
 use gfs_proto::text::{escape_controls, shell_quote};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::args::{TrashEmpty, TrashList};
 use crate::connection::session::Session;
@@ -144,16 +144,16 @@ pub(crate) async fn empty(session: &Session, args: &TrashEmpty) -> Result<()> {
                 "gfs: {path} keeps its space until it is closed: it is open in {holders}"
             ));
         }
-        anyhow::Ok(removed.map(|()| as_json(&trashed, kind)))
+        anyhow::Ok(removed.map(|()| (trashed, kind)))
     });
     let mut removals = std::pin::pin!(removals.try_buffered(REMOVALS_AT_A_TIME));
     let progress = ProgressLine::show(session.json, "{pos} deleted for good");
     let mut count = 0;
     while let Some(removed) = removals.try_next().await? {
-        if let Some(line) = removed {
+        if let Some((trashed, kind)) = removed {
             count += 1;
             progress.count_one();
-            session.print(&line, String::new)?;
+            session.print(&as_json(&trashed, kind), String::new)?;
         }
     }
     drop(progress);
@@ -163,19 +163,28 @@ pub(crate) async fn empty(session: &Session, args: &TrashEmpty) -> Result<()> {
     if session.json { Ok(()) } else { print_line(&format!("{count} deleted for good")) }
 }
 
-fn as_json(trashed: &Trashed, kind: Kind) -> Value {
-    let mut line = json!({
-    "id": trashed.entry.id.raw(),
-    "path": trashed.path,
-    "kind": kind_name(kind),
-    "chunks": (kind == Kind::File).then_some(trashed.entry.chunk_count),
-    "deleted_ms": trashed.deleted.raw(),
-    "until_ms": trashed.until.raw(),
-        });
-    if !trashed.holders.is_empty() {
-        line["holders"] = json!(trashed.holders);
+#[derive(Serialize)]
+struct TrashedJson<'a> {
+    id: u64,
+    path: &'a str,
+    kind: &'static str,
+    chunks: Option<u32>,
+    deleted_ms: u64,
+    until_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    holders: Option<&'a Vec<String>>,
+}
+
+fn as_json(trashed: &Trashed, kind: Kind) -> TrashedJson<'_> {
+    TrashedJson {
+        id: trashed.entry.id.raw(),
+        path: &trashed.path,
+        kind: kind_name(kind),
+        chunks: (kind == Kind::File).then_some(trashed.entry.chunk_count),
+        deleted_ms: trashed.deleted.raw(),
+        until_ms: trashed.until.raw(),
+        holders: (!trashed.holders.is_empty()).then_some(&trashed.holders),
     }
-    line
 }
 
 fn as_text(trashed: &Trashed, kind: Kind) -> String {

@@ -7,7 +7,6 @@ use anyhow::Result;
 use gfs_client::fs::{Cause, Error, Gfs, UndeleteOutcome, Undeleted, UndeletedPath, VersionId};
 use gfs_proto::text::{count_of, escape_controls, shell_quote};
 use parking_lot::Mutex;
-use serde_json::json;
 
 use super::trash::{find_in_trash, not_in_trash_error, trash_id};
 use crate::args::Undelete;
@@ -15,6 +14,7 @@ use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice, print_to_stderr};
 use crate::files::for_each_path::PathTally;
 use crate::files::remote_path::normalize_path;
+use crate::output::results::FileResult;
 use crate::output::{ProgressLine, print_above_progress, print_line, print_value};
 use crate::values::date::TimeArgument;
 
@@ -210,7 +210,7 @@ fn report_path(report: &mut Report, one: &UndeletedPath) -> Result<()> {
         UndeleteOutcome::Exists | UndeleteOutcome::RestoredAsVersion | _ => return Ok(()),
     }
     report.tally.count_success();
-    let json = json!({"path": path, "target": target, "id": id.map(|id| id.raw())});
+    let json = FileResult::Undeleted { path, target, id: id.map(|id| id.raw()) };
     if !report.is_json && !report.is_dry_run {
         return Ok(());
     }

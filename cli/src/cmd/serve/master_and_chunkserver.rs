@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::exit::usage_error;
 use crate::listeners::listen_as_server;
+use crate::output::results::ClusterResult;
 use crate::output::{print_json, print_line};
 use crate::process::logging::answer_operators;
 use crate::process::shared_directory::make_private_if_unused;
@@ -80,7 +81,7 @@ pub(crate) fn detach_disk(top: &args::TopSettings, flags: &args::DetachDisk) -> 
     tokio::task::block_in_place(|| gfs_chunkserver::detach_directory(&directory))?;
     let directory = directory.display().to_string();
     if flags.json || top.json {
-        return print_json(&serde_json::json!({"directory": directory}));
+        return print_json(&ClusterResult::DiskDetached { directory: &directory });
     }
     print_line(&format!("{directory} is detached: add it to the --data of a chunkserver of its cluster"))
 }

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cmd::transfer::progress::progress_bar;
 use crate::copy::policy::Action;
 use crate::exit::{self, Interrupted, PartialFailure, error_with_advice, print_to_stderr};
+use crate::output::results::FileResult;
 use crate::output::{print_unsorted, print_value};
 
 /// After so many timeouts without a copy between them, the run ends: each further file would wait as long.
@@ -103,7 +104,7 @@ impl Report {
     pub(crate) fn record(&self, action: Action, path: &Path) {
         let Some(verb) = self.count(action).filter(|_| self.output.lists_changes) else { return };
         let path = self.show_path(path);
-        let line = serde_json::json!({ "action": verb, "path": path });
+        let line = FileResult::Synced { action: verb, path: &path };
         let print =
             || print_value(self.output.is_json, &line, || format!("{verb:6} {}", escape_controls(&path)));
         if self.bar.suspend(print).is_err() {

@@ -17,7 +17,7 @@ use super::otlp::span_id;
 use super::report;
 use crate::connection::session::Session;
 use crate::exit::{self, print_to_stderr};
-use crate::output::print_line;
+use crate::output::{print_line, to_sorted_json};
 use crate::process::stop_signal::StopSignal;
 
 const PERIOD: Duration = Duration::from_secs(2);
@@ -132,7 +132,7 @@ impl Follower<'_> {
                 continue;
             }
             let line = if self.session.json {
-                report::to_json(operation, found).to_string()
+                to_sorted_json(&report::to_json(operation, found))?
             } else {
                 report::table(&[report::list_row(operation)], &[]).concat()
             };

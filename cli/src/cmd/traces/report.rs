@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use gfs_client::fs::{TrailNote, TrailNotes};
+use gfs_client::fs::{TraceId, TrailNote, TrailNotes};
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::text::{escape_controls, show_bytes, show_precise_duration, show_rough_duration};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::operation::{CALLER_LEFT, Cause, Operation, SLOW_US, Share, shares_of};
 use super::verdict::place_name;
@@ -132,40 +132,83 @@ pub(super) fn explain(operation: &Operation, found: &TrailNotes) -> String {
     lines.iter().map(|line| escape_controls(line)).collect::<Vec<_>>().join("\n")
 }
 
-fn share_json(share: &Share) -> Value {
+#[derive(Serialize)]
+struct ShareJson {
+    place: &'static str,
+    at: String,
+    peer: Option<String>,
+    time_us: u64,
+}
+
+fn share_json(share: &Share) -> ShareJson {
     let peer = Some(&share.peer).filter(|peer| !peer.is_empty());
-    json!({ "place": place_name(share.place), "at": share.at, "peer": peer, "time_us": share.time_us })
+    ShareJson {
+        place: place_name(share.place),
+        at: share.at.clone(),
+        peer: peer.cloned(),
+        time_us: share.time_us,
+    }
 }
 
-fn span_json(span: &TrailNote) -> Value {
+#[derive(Serialize)]
+struct SpanJson<'a> {
+    by: &'a str,
+    call: &'a str,
+    began_us: u64,
+    took_us: u64,
+    error: Option<&'a String>,
+    chunk: Option<u64>,
+    bytes: u64,
+    index: Option<u64>,
+    spent: Vec<ShareJson>,
+}
+
+fn span_json(span: &TrailNote) -> SpanJson<'_> {
     let number = |number: u64| Some(number).filter(|number| *number > 0);
-    json!({
-        "by": span.by,
-        "call": span.call,
-        "began_us": span.began_us,
-        "took_us": span.took_us,
-        "error": Some(&span.error).filter(|error| !error.is_empty()),
-        "chunk": number(span.chunk),
-        "bytes": span.bytes,
-        "index": number(span.index),
-        "spent": shares_of(span).iter().map(share_json).collect::<Vec<_>>(),
-    })
+    SpanJson {
+        by: &span.by,
+        call: &span.call,
+        began_us: span.began_us,
+        took_us: span.took_us,
+        error: Some(&span.error).filter(|error| !error.is_empty()),
+        chunk: number(span.chunk),
+        bytes: span.bytes,
+        index: number(span.index),
+        spent: shares_of(span).iter().map(share_json).collect(),
+    }
 }
 
-pub(super) fn to_json(operation: &Operation, found: &TrailNotes) -> Value {
+#[derive(Serialize)]
+pub(super) struct OperationJson<'a> {
+    #[serde(flatten)]
+    main: SpanJson<'a>,
+    trail: TraceId,
+    told_by_client: bool,
+    failed: bool,
+    cause: Option<ShareJson>,
+    common_end: Option<String>,
+    verdict: Option<String>,
+    next_step: Option<String>,
+    calls: Vec<SpanJson<'a>>,
+}
+
+pub(super) fn to_json<'a>(operation: &'a Operation, found: &'a TrailNotes) -> OperationJson<'a> {
     let cause = operation.cause();
     let calls = operation.spans.iter().filter(|span| !span.is_operation);
-    let mut all = span_json(&operation.main);
-    all["trail"] = json!(operation.trace_id);
-    all["told_by_client"] = json!(operation.main.is_operation);
-    all["failed"] = json!(operation.main.is_fault);
-    all["spent"] = operation.shares().iter().map(share_json).collect();
-    all["cause"] = json!(cause.as_ref().map(|cause| share_json(&cause.share)));
-    all["common_end"] = json!(cause.as_ref().and_then(|cause| cause.common_end.as_ref()));
-    all["verdict"] = json!(cause.as_ref().map(|cause| cause.verdict(&found.older)));
-    all["next_step"] = json!(cause.as_ref().map(Cause::next_step));
-    all["calls"] = calls.map(span_json).collect();
-    all
+    OperationJson {
+        main: SpanJson {
+            spent: operation.shares().iter().map(share_json).collect(),
+            ..span_json(&operation.main)
+        },
+        trail: operation.trace_id,
+        told_by_client: operation.main.is_operation,
+        failed: operation.main.is_fault,
+        cause: cause.as_ref().map(|cause| share_json(&cause.share)),
+        common_end: cause.as_ref().and_then(|cause| cause.common_end.clone()),
+        verdict: cause.as_ref().map(|cause| cause.verdict(&found.older)),
+        next_step: cause.as_ref().map(Cause::next_step),
+        calls: calls.map(span_json).collect(),
+    }
 }
 
 /// What is missing from the spans.

@@ -6,7 +6,6 @@ use anyhow::{Context, Result};
 use gfs_client::fs::{Cause, Error, File, Gfs};
 use gfs_client::record::HEAD_BYTES;
 use gfs_proto::text::shell_quote;
-use serde_json::json;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
 use crate::args::{Append, Durability, Split};
@@ -14,6 +13,7 @@ use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice, failed_with};
 use crate::files::remote_path::normalize_path;
 use crate::files::umask::{FILE_MODE, NewModes};
+use crate::output::results::FileResult;
 
 pub(crate) async fn run(session: &Session, args: &Append) -> Result<()> {
     let file = append_input(session, args).await?;
@@ -46,7 +46,7 @@ async fn append_input(session: &Session, args: &Append) -> Result<File> {
             let mut target = AppendTarget::open_or_create(&session.fs, path).await?;
             let appended = target.file.append_padded(record).await;
             let offset = target.warn_if_left_empty(appended)?;
-            session.print(&json!({"path": path, "offset": offset, "bytes": bytes}), || offset.to_string())?;
+            session.print(&FileResult::Appended { path, offset, bytes }, || offset.to_string())?;
             Ok(target.file)
         }
         Some(Split::Whole) => {
@@ -70,8 +70,12 @@ async fn append_input(session: &Session, args: &Append) -> Result<File> {
 async fn append_record(session: &Session, target: &mut AppendTarget, payload: &[u8]) -> Result<()> {
     let appended = target.file.append_record(payload).await;
     let (id, offset) = target.warn_if_left_empty(appended)?;
-    let value =
-        json!({"path": target.file.path(), "offset": offset, "id": id.to_string(), "bytes": payload.len()});
+    let value = FileResult::RecordAppended {
+        path: target.file.path(),
+        offset,
+        id: id.to_string(),
+        bytes: payload.len(),
+    };
     session.print(&value, || offset.to_string())
 }
 

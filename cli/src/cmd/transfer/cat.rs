@@ -9,7 +9,7 @@ use gfs_client::Server;
 use gfs_client::fs::{Admin, Cause, File, Gfs, VersionId, VersionRule};
 use gfs_client::record::Record;
 use gfs_proto::time::UnixMs;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::args::Cat;
 use crate::cmd::namespace::trash;
@@ -139,11 +139,25 @@ async fn print_records(session: &Session, file: &File, from: u64) -> Result<()> 
     Ok(())
 }
 
+#[derive(Serialize)]
+struct RecordJson<'a> {
+    position: u64,
+    next: u64,
+    id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload_base64: Option<String>,
+}
+
 /// A record as JSON. Its payload is text if it is UTF-8, else base64.
-fn record_as_json(record: &Record) -> Value {
-    let (name, payload) = match std::str::from_utf8(&record.payload) {
-        Ok(text) => ("payload", text.to_owned()),
-        Err(_) => ("payload_base64", STANDARD.encode(&record.payload)),
-    };
-    json!({"position": record.position, "next": record.next, "id": record.id.to_string(), name: payload})
+fn record_as_json(record: &Record) -> RecordJson<'_> {
+    let payload = std::str::from_utf8(&record.payload).ok();
+    RecordJson {
+        position: record.position,
+        next: record.next,
+        id: record.id.to_string(),
+        payload,
+        payload_base64: payload.is_none().then(|| STANDARD.encode(&record.payload)),
+    }
 }

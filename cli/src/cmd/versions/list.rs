@@ -7,7 +7,7 @@ use anyhow::Result;
 use futures::{StreamExt, TryStreamExt, stream};
 use gfs_client::fs::{Attributes, Cause, FileVersion, VersionId};
 use gfs_proto::text::escape_controls;
-use serde_json::json;
+use serde::Serialize;
 
 use crate::args::Ls;
 use crate::connection::reachability::leader_probe;
@@ -17,6 +17,7 @@ use crate::files::entry_json::{fill_in_length, kind_name};
 use crate::files::for_each_path::{PathTally, for_each_path};
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::remote_path::{base_name, join_path, normalize_path};
+use crate::output::results::FileResult;
 use crate::values::date::{show_date, to_unix_ms};
 use crate::values::retention::{protection_in_words, retention_as_json};
 use crate::values::units::show_bytes_short;
@@ -62,6 +63,19 @@ struct Listing<'a> {
     args: &'a Ls,
     /// Whether entries of directories are shown by their paths instead of their names.
     shows_paths: bool,
+}
+
+#[derive(Serialize)]
+struct VersionJson<'a> {
+    path: &'a str,
+    kind: &'static str,
+    version: String,
+    latest: bool,
+    bytes: Option<u64>,
+    modified_ms: u64,
+    old_since_ms: Option<u64>,
+    retention: Option<gfs_output::Retention>,
+    legal_hold: bool,
 }
 
 impl Listing<'_> {
@@ -169,7 +183,7 @@ impl Listing<'_> {
 
     fn print_subdirectory(&self, path: &str) -> Result<()> {
         let text = || as_line(["-", "-", "-", "-"], &format!("{}/", self.shown(path)));
-        self.session.print(&json!({"path": path, "kind": "directory"}), text)
+        self.session.print(&FileResult::Directory { path, kind: "directory" }, text)
     }
 
     async fn print_in(&self, directory: &str, name: &str, row: Row) -> Result<()> {
@@ -184,17 +198,17 @@ impl Listing<'_> {
         }
         let entry = row.entry.as_ref();
         let length = entry.and_then(|entry| entry.length);
-        let value = json!({
-            "path": path,
-            "kind": entry.map_or("marker", |entry| kind_name(entry.kind)),
-            "version": row.id.to_string(),
-            "latest": row.old_since.is_none(),
-            "bytes": length,
-            "modified_ms": to_unix_ms(row.modified),
-            "old_since_ms": row.old_since.map(to_unix_ms),
-            "retention": entry.and_then(|entry| entry.retention).map(retention_as_json),
-            "legal_hold": entry.is_some_and(|entry| entry.legal_hold == Some(true)),
-        });
+        let value = VersionJson {
+            path,
+            kind: entry.map_or("marker", |entry| kind_name(entry.kind)),
+            version: row.id.to_string(),
+            latest: row.old_since.is_none(),
+            bytes: length,
+            modified_ms: to_unix_ms(row.modified),
+            old_since_ms: row.old_since.map(to_unix_ms),
+            retention: entry.and_then(|entry| entry.retention).map(retention_as_json),
+            legal_hold: entry.is_some_and(|entry| entry.legal_hold == Some(true)),
+        };
         self.session.print(&value, || {
             let state = match (entry, row.old_since) {
                 (Some(_), None) => "current",

@@ -5,7 +5,6 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use gfs_client::fs::{At, Cause, Error, Gfs, Kind, RemoveVersion, VersionId, VersionRule};
 use gfs_proto::versions::is_hidden_name;
-use serde_json::json;
 
 use crate::args::Rm;
 use crate::connection::reachability::leader_probe;
@@ -14,6 +13,7 @@ use crate::exit::{self, IfFound, failed_with, usage_error};
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME, for_each_path};
 use crate::files::patterns::literal_paths;
 use crate::files::remote_path::{full_path, join_path};
+use crate::output::results::FileResult;
 
 /// A version with its path.
 struct Doomed {
@@ -37,7 +37,7 @@ pub(crate) async fn run(session: &Session, args: &Rm) -> Result<()> {
             Err(error) if args.force && exit::code_of(&error) == exit::NOT_FOUND => false,
             removed => removed.map(|()| true)?,
         };
-        session.print(&json!({"path": path, "removed": removed}), String::new)
+        session.print(&FileResult::Removed { path, removed }, String::new)
     })
     .await
 }

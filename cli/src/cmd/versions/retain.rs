@@ -6,7 +6,6 @@ use anyhow::Result;
 use gfs_client::fs::{Attributes, Cause, Gfs, Retention, RetentionMode, VersionRule};
 use gfs_proto::text::escape_controls;
 use gfs_proto::time::UnixMs;
-use serde_json::json;
 
 use crate::args::Retain;
 use crate::connection::reachability::leader_probe;
@@ -14,6 +13,7 @@ use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice, failed_with, usage_error};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns, literal_paths};
+use crate::output::results::FileResult;
 use crate::values::retention::{protection_in_words, retention_as_json};
 
 pub(crate) async fn run(session: &Session, args: &Retain) -> Result<()> {
@@ -32,12 +32,12 @@ pub(crate) async fn run(session: &Session, args: &Retain) -> Result<()> {
     };
     for_each_path(paths, leader_probe(fs), async |path| {
         let file = change_or_look_up(fs, args, path, retention).await?;
-        let value = json!({
-            "path": path,
-            "version": file.version_id.to_string(),
-            "retention": file.retention.map(retention_as_json),
-            "legal_hold": file.legal_hold == Some(true),
-        });
+        let value = FileResult::Retained {
+            path,
+            version: file.version_id.to_string(),
+            retention: file.retention.map(retention_as_json),
+            legal_hold: file.legal_hold == Some(true),
+        };
         session.print(&value, || {
             let words =
                 protection_in_words(&file).unwrap_or_else(|| "no retention, no legal hold".to_owned());

@@ -4,7 +4,7 @@ use anyhow::Result;
 use gfs_client::fs::Volume;
 use gfs_proto::pb::VolumeOverview;
 use gfs_proto::text::{escape_controls, shell_quote};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::args::VolumeList;
 use crate::cmd::cluster::volumes::describe_health;
@@ -43,6 +43,24 @@ pub(super) async fn run(session: &Session, _: &VolumeList) -> Result<()> {
     rows.iter().try_for_each(|row| print_line(&row.as_text(width)))
 }
 
+#[derive(Serialize)]
+struct VolumeJson<'a> {
+    path: &'a str,
+    number: u32,
+    state: &'a str,
+    cluster: String,
+    masters: &'a [String],
+    color: Option<&'static str>,
+    leader: Option<&'a String>,
+    silent_ms: Option<u64>,
+    spare_masters: Option<u32>,
+    version: Option<u32>,
+    files: Option<u64>,
+    directories: Option<u64>,
+    chunks: Option<u64>,
+    backup_at_ms: Option<u64>,
+}
+
 impl Row<'_> {
     fn path(&self) -> String {
         escape_controls(&self.volume.path)
@@ -53,21 +71,25 @@ impl Row<'_> {
         self.seen.filter(|seen| seen.silent_ms.is_some())
     }
 
-    fn as_json(&self) -> Value {
+    fn as_json(&self) -> VolumeJson<'_> {
         let Volume { number, path, cluster, masters, .. } = self.volume;
         let figures = self.figures();
-        json!({
-            "path": path, "number": number, "state": self.state, "cluster": cluster.to_string(), "masters": masters,
-            "color": self.seen.map(|seen| seen.color().name()),
-            "leader": self.seen.map(|seen| &seen.leader).filter(|leader| !leader.is_empty()),
-            "silent_ms": self.seen.and_then(|seen| seen.silent_ms),
-            "spare_masters": self.seen.and_then(|seen| seen.spare_masters),
-            "version": figures.map(|seen| seen.version),
-            "files": figures.map(|seen| seen.files),
-            "directories": figures.map(|seen| seen.directories),
-            "chunks": figures.map(|seen| seen.chunks),
-            "backup_at_ms": figures.and_then(|seen| seen.backup_at_ms),
-        })
+        VolumeJson {
+            path,
+            number: *number,
+            state: self.state,
+            cluster: cluster.to_string(),
+            masters,
+            color: self.seen.map(|seen| seen.color().name()),
+            leader: self.seen.map(|seen| &seen.leader).filter(|leader| !leader.is_empty()),
+            silent_ms: self.seen.and_then(|seen| seen.silent_ms),
+            spare_masters: self.seen.and_then(|seen| seen.spare_masters),
+            version: figures.map(|seen| seen.version),
+            files: figures.map(|seen| seen.files),
+            directories: figures.map(|seen| seen.directories),
+            chunks: figures.map(|seen| seen.chunks),
+            backup_at_ms: figures.and_then(|seen| seen.backup_at_ms),
+        }
     }
 
     fn as_text(&self, width: usize) -> String {

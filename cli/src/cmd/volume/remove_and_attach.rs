@@ -6,13 +6,13 @@ use std::time::Duration;
 use anyhow::Result;
 use gfs_client::fs::{Admin, Volume, VolumeState};
 use gfs_proto::text::{count_of, escape_controls};
-use serde_json::json;
 
 use crate::args::{VolumeAttach, VolumeRemove};
 use crate::cmd::cluster::volumes::{explain_unknown_volume, unknown_volume_error};
 use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice, failed_with};
 use crate::files::remote_path::normalize_path;
+use crate::output::results::ClusterResult;
 use crate::process::secret_input;
 use crate::values::address;
 
@@ -48,7 +48,8 @@ pub(super) async fn remove(session: &Session, args: &VolumeRemove) -> Result<()>
         }
         wait_until_gone(&admin, &volume).await?;
     }
-    let value = json!({"path": path, "number": volume.number, "removed": true, "lost": args.lost});
+    let value =
+        ClusterResult::VolumeRemoved { path: &path, number: volume.number, removed: true, lost: args.lost };
     session.print(&value, || {
         let masters = volume.masters.join(", ");
         escape_controls(&format!(
@@ -96,7 +97,10 @@ pub(super) async fn attach(session: &Session, args: &VolumeAttach) -> Result<()>
         _ => error.into(),
     })?;
     let volume = admin.volumes().await?.into_iter().find(|volume| volume.path == path);
-    let value =
-        json!({"path": path, "number": volume.as_ref().map(|volume| volume.number), "attached": true});
+    let value = ClusterResult::VolumeAttached {
+        path: &path,
+        number: volume.as_ref().map(|volume| volume.number),
+        attached: true,
+    };
     session.print(&value, || escape_controls(&format!("{path} is attached")))
 }

@@ -14,7 +14,6 @@ use gfs_client::fs::{Gfs, UserKind};
 use gfs_client::tokens::TokenSource;
 use gfs_page::{Account, Config, LoginServer, Page, Viewer};
 use gfs_proto::path::FilePath;
-use serde_json::json;
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -27,6 +26,7 @@ use crate::exit::{print_to_stderr, usage_error};
 use crate::files::remote_path::normalize_path;
 use crate::listeners::bind_listener;
 use crate::output::print_value;
+use crate::output::results::ClusterResult;
 use crate::process::stop_signal::StopSignal;
 
 const ANY_LOCAL_PORT: &str = "127.0.0.1:0";
@@ -82,7 +82,7 @@ pub(crate) async fn run(session: &Session, args: &args::WebUi) -> Result<()> {
     if !session.json {
         print_to_stderr("Open this link in a browser. It works once; Ctrl-C ends the web UI.");
     }
-    session.print(&json!({"page": page.link()}), || page.link())?;
+    session.print(&ClusterResult::WebUi { page: page.link() }, || page.link())?;
     page.serve(bound.listener, async move { signal.wait().await }.boxed()).await;
     Ok(())
 }
@@ -101,7 +101,7 @@ pub(crate) async fn run_with_login(top: &args::TopSettings, args: &args::WebUi) 
     let logins = Logins { masters, timeout, gateway: None, proxies: args.proxies.clone() };
     let server = LoginServer::new(bound.config, Box::new(logins));
     let mut signal = StopSignal::listen()?;
-    print_value(json, &json!({"page": server.link()}), || server.link())?;
+    print_value(json, &ClusterResult::WebUi { page: server.link() }, || server.link())?;
     server.serve(bound.listener, async move { signal.wait().await }.boxed()).await;
     Ok(())
 }

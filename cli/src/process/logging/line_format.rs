@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use gfs_proto::text::{escape_controls, is_control};
+use serde::Serialize;
 use serde_json::{Map, Value};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::field::RecordFields;
@@ -15,6 +16,7 @@ use tracing_subscriber::registry::LookupSpan;
 
 use super::fields::{FieldValue, Fields};
 use crate::args::LogFormat;
+use crate::output::to_sorted_json;
 
 /// Logging begins before the settings are read.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
@@ -54,6 +56,15 @@ pub(super) fn show_now() -> String {
     time
 }
 
+#[derive(Serialize)]
+struct LineJson<'a> {
+    time: String,
+    level: &'a str,
+    target: &'a str,
+    message: &'a str,
+    fields: Map<String, Value>,
+}
+
 fn to_json_line(event: &Event<'_>) -> String {
     let Fields { message, values } = Fields::of(event);
     let to_json = |(name, value): (&str, FieldValue)| match value {
@@ -62,12 +73,12 @@ fn to_json_line(event: &Event<'_>) -> String {
     };
     let fields: Map<String, Value> = values.into_iter().map(to_json).collect();
     let (level, target) = (event.metadata().level().as_str(), event.metadata().target());
-    let line = serde_json::json!({"time": show_now(), "level": level, "target": target, "message": message, "fields": fields});
+    let line = LineJson { time: show_now(), level, target, message: &message, fields };
     // These characters can only stand in strings, where the escape means the same.
     let escape = |letter: char| {
         if is_control(letter) { format!("\\u{:04x}", u32::from(letter)) } else { letter.into() }
     };
-    line.to_string().chars().map(escape).collect()
+    to_sorted_json(&line).unwrap_or_default().chars().map(escape).collect()
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use anyhow::{Context, Result};
 use gfs_client::fs::{ErrorKind, Gfs, Lock};
 use gfs_proto::path::FilePath;
 use gfs_proto::text::{count_of, escape_controls};
-use serde_json::{Value, json};
+use serde::Serialize;
 use tokio::io::AsyncWriteExt;
 
 use self::cluster::Cluster;
@@ -35,6 +35,7 @@ use crate::exit::{print_to_stderr, usage_error};
 use crate::files::local_temp_file::TemporaryFile;
 use crate::files::remote_path::normalize_path;
 use crate::output::print_line;
+use crate::output::results::AccessResult;
 use crate::values::local_path;
 
 /// Keeps two runs apart.
@@ -64,7 +65,7 @@ async fn export_connected(session: &Session, args: &AccessExport) -> Result<()> 
         );
     }
     match args.output.as_deref().filter(|path| *path != Path::new("-")) {
-        None => session.print(&json!({"toml": text}), || text.trim_end().to_owned()),
+        None => session.print(&AccessResult::Exported { toml: &text }, || text.trim_end().to_owned()),
         Some(path) => {
             let path = local_path::resolve(path)?;
             write_private(&path, &text).await.with_context(|| format!("can't write {}", path.display()))
@@ -115,6 +116,13 @@ async fn wait_for_other_runs(fs: &Gfs) -> Result<Option<Lock>> {
     }
 }
 
+#[derive(Serialize)]
+struct ApplyJson<'a> {
+    dry_run: bool,
+    changes: Vec<ChangeJson<'a>>,
+    notes: &'a [String],
+}
+
 async fn apply_connected(session: &Session, args: &AccessApply, file: &AccessFile, root: &str) -> Result<()> {
     let left_out = if args.prune { LeftOut::Remove } else { LeftOut::Keep };
     let mut plan = plan_for(&session.fs, file, root, left_out).await?;
@@ -139,8 +147,8 @@ async fn apply_connected(session: &Session, args: &AccessApply, file: &AccessFil
         }
         plan.notes.append(&mut readable);
     }
-    let changes: Vec<Value> = plan.changes.iter().map(change_as_json).collect();
-    session.print(&json!({"dry_run": args.dry_run, "changes": changes, "notes": plan.notes}), || {
+    let changes = plan.changes.iter().map(change_as_json).collect();
+    session.print(&ApplyJson { dry_run: args.dry_run, changes, notes: &plan.notes }, || {
         let count = count_of(plan.changes.len() as u64, "change");
         let summary = match (plan.changes.is_empty(), args.dry_run) {
             (true, _) => "nothing to change: the cluster matches the file".to_owned(),
@@ -158,6 +166,14 @@ pub(crate) fn describe_change(Change { action, subject, settings }: &Change) -> 
     escape_controls(&format!("{} {subject}{colon}{}", action.name(), settings.join(", ")))
 }
 
-fn change_as_json(Change { action, subject, settings }: &Change) -> Value {
-    json!({"action": action.name(), "kind": subject.kind(), "name": subject.name(), "settings": settings})
+#[derive(Serialize)]
+struct ChangeJson<'a> {
+    action: &'static str,
+    kind: &'static str,
+    name: Option<&'a str>,
+    settings: &'a [&'a str],
+}
+
+fn change_as_json(Change { action, subject, settings }: &Change) -> ChangeJson<'_> {
+    ChangeJson { action: action.name(), kind: subject.kind(), name: subject.name(), settings }
 }

@@ -7,7 +7,7 @@ use gfs_client::fs::Gfs;
 use gfs_client::{Disk, DiskState};
 use gfs_proto::id::ServerId;
 use gfs_proto::text::count_of;
-use serde_json::json;
+use serde::Serialize;
 
 use super::selection::{find, select};
 use super::show::name_of;
@@ -15,6 +15,7 @@ use super::{POLL_PERIOD, PRINT_PERIOD};
 use crate::args::{DiskDrain, DiskUndrain, NamedDisk};
 use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice};
+use crate::output::results::ClusterResult;
 
 /// The heartbeat that shows a new drain may take this long.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,15 +48,17 @@ pub(crate) async fn end(fs: &Gfs, named: &NamedDisk) -> Result<String> {
 
 pub(super) async fn run_undrain(session: &Session, args: &DiskUndrain) -> Result<()> {
     let directory = end(&session.fs, &args.disk).await?;
-    session.print(&json!({"server": args.disk.server, "directory": directory, "draining": false}), || {
-        format!("{} gets new replicas again", name_of(ServerId::from_raw(args.disk.server), &directory))
-    })
+    session.print(
+        &ClusterResult::DiskUndrained { server: args.disk.server, directory: &directory, draining: false },
+        || format!("{} gets new replicas again", name_of(ServerId::from_raw(args.disk.server), &directory)),
+    )
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 struct Progress {
     /// `None` while the server is silent.
     chunks_left: Option<u64>,
+    #[serde(rename = "safe_to_remove")]
     is_safe_to_remove: bool,
     waits_for: Option<String>,
 }
@@ -103,6 +106,15 @@ fn check_goes_on(name: &str, disk: Option<&Disk>, must_show_drain: bool) -> Resu
     Err(error_with_advice(exit::OTHER, format!("{name} is not drained: {what}"), step))
 }
 
+#[derive(Serialize)]
+struct DrainJson<'a> {
+    server: u64,
+    directory: &'a str,
+    draining: bool,
+    #[serde(flatten)]
+    progress: &'a Progress,
+}
+
 pub(super) async fn run(session: &Session, args: &DiskDrain) -> Result<()> {
     let (server, directory) = (ServerId::from_raw(args.disk.server), begin(&session.fs, &args.disk).await?);
     let (name, began) = (name_of(server, &directory), Instant::now());
@@ -124,9 +136,12 @@ pub(super) async fn run(session: &Session, args: &DiskDrain) -> Result<()> {
         let is_news =
             last_printed.as_ref().is_none_or(|(last, at)| *last != progress && at.elapsed() >= PRINT_PERIOD);
         if is_over || is_news {
-            let value = json!({"server": server.raw(), "directory": directory, "draining": true,
-                               "chunks_left": progress.chunks_left, "safe_to_remove": progress.is_safe_to_remove,
-                               "waits_for": progress.waits_for});
+            let value = DrainJson {
+                server: server.raw(),
+                directory: &directory,
+                draining: true,
+                progress: &progress,
+            };
             session.print(&value, || format!("{name}: {}", progress.describe()))?;
             last_printed = Some((progress, Instant::now()));
         }

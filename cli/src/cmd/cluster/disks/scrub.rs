@@ -8,7 +8,7 @@ use gfs_client::fs::Gfs;
 use gfs_client::{Disk, DiskHealth, DiskState, ScrubStatus, ServerDisks};
 use gfs_proto::id::ServerId;
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_rough_duration};
-use serde_json::json;
+use serde::Serialize;
 
 use super::selection::{find, select};
 use super::show::{self, UNKNOWN, name_of};
@@ -70,6 +70,31 @@ impl Found {
     }
 }
 
+#[derive(Serialize)]
+#[serde(untagged)]
+enum ScrubJson<'a> {
+    Begun {
+        server: u64,
+        directory: &'a str,
+        done: bool,
+    },
+    Ended {
+        server: u64,
+        directory: &'a str,
+        done: bool,
+        new_checksum_errors: u64,
+        new_io_errors: u64,
+        damaged_replicas: u64,
+    },
+    Running {
+        server: u64,
+        directory: &'a str,
+        done: bool,
+        verified_bytes: u64,
+        total_bytes: u64,
+    },
+}
+
 pub(crate) async fn run(session: &Session, args: &Scrub) -> Result<()> {
     if args.status {
         return print_status(session, &select(&session.fs, args.server, args.directory.as_deref()).await?);
@@ -77,7 +102,7 @@ pub(crate) async fn run(session: &Session, args: &Scrub) -> Result<()> {
     let Begun { passes, mut left_out } = give_orders(&session.fs, args).await?;
     if args.no_wait {
         for Pass { server, directory, .. } in &passes {
-            let value = json!({"server": server.raw(), "directory": directory, "done": false});
+            let value = ScrubJson::Begun { server: server.raw(), directory, done: false };
             session.print(&value, || format!("{}: scrubbing", name_of(*server, directory)))?;
         }
     } else {
@@ -191,9 +216,14 @@ async fn follow(session: &Session, mut passes: Vec<Pass>) -> Result<Vec<String>>
                 Stage::Ended(health) => {
                     let found = Found::between(&pass.before, health);
                     has_found_damage |= found != Found::default();
-                    let value = json!({"server": pass.server.raw(), "directory": pass.directory, "done": true,
-                                       "new_checksum_errors": found.checksum_errors, "new_io_errors": found.io_errors,
-                                       "damaged_replicas": found.damaged_replicas});
+                    let value = ScrubJson::Ended {
+                        server: pass.server.raw(),
+                        directory: &pass.directory,
+                        done: true,
+                        new_checksum_errors: found.checksum_errors,
+                        new_io_errors: found.io_errors,
+                        damaged_replicas: found.damaged_replicas,
+                    };
                     session.print(&value, || format!("{name}: verified, {}", found.describe()))?;
                 }
                 Stage::Running(scrub) => {
@@ -201,10 +231,13 @@ async fn follow(session: &Session, mut passes: Vec<Pass>) -> Result<Vec<String>>
                     verified = verified.saturating_add(scrub.verified_bytes);
                     total = total.saturating_add(scrub.total_bytes.max(scrub.verified_bytes));
                     if is_due && session.json {
-                        print_json(
-                            &json!({"server": pass.server.raw(), "directory": pass.directory, "done": false,
-                                           "verified_bytes": scrub.verified_bytes, "total_bytes": scrub.total_bytes}),
-                        )?;
+                        print_json(&ScrubJson::Running {
+                            server: pass.server.raw(),
+                            directory: &pass.directory,
+                            done: false,
+                            verified_bytes: scrub.verified_bytes,
+                            total_bytes: scrub.total_bytes,
+                        })?;
                     }
                     passes.push(pass);
                 }

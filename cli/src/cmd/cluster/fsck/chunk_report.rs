@@ -1,10 +1,11 @@
 //! The text and JSON form of a chunk in `gfs fsck`.
 
+use gfs_client::fs::Code;
 use gfs_client::{CheckedChunk, CheckedReplica, ChunkHealth, ReplicaState};
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::pb::InspectReplicaReply;
 use gfs_proto::text::{count_of, escape_controls};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::repair_capacity::{ServersByRoom, Shortage};
 
@@ -135,41 +136,77 @@ pub(super) fn command_to_accept(chunk: &CheckedChunk, best: u64) -> String {
     format!("gfs fsck --accept c{}@v{} --from s{best}{given_up}", chunk.handle, chunk.version)
 }
 
-pub(super) fn as_json(
-    position: &ChunkPosition<'_>,
-    chunk: &CheckedChunk,
+#[derive(Serialize)]
+pub(super) struct ReplicaJson<'a> {
+    server: Option<u64>,
+    address: Option<&'a String>,
+    member: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) shard: Option<Option<u32>>,
+    state: &'static str,
+    version: u64,
+    adopted: Option<u64>,
+    length: Option<u32>,
+    mutations: Option<u64>,
+    corrupt_blocks: Option<u32>,
+    unreadable_blocks: Option<u32>,
+    sealed: Option<bool>,
+    committed_length: Option<u32>,
+}
+
+#[derive(Serialize)]
+pub(super) struct ChunkJson<'a> {
+    path: &'a str,
+    index: u32,
+    pub(super) handle: u64,
+    version: u64,
+    confirmed: u64,
+    goal: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) code: Option<Option<Code>>,
+    health: &'static str,
+    lacks: Option<&'static str>,
+    pub(super) decision: Option<String>,
+    pub(super) replicas: Vec<ReplicaJson<'a>>,
+}
+
+pub(super) fn as_json<'a>(
+    position: &ChunkPosition<'a>,
+    chunk: &'a CheckedChunk,
     shortage: Option<Shortage>,
-) -> Value {
+) -> ChunkJson<'a> {
     let replicas = chunk.replicas.iter().map(|replica| {
         let inspected = replica.inspected.as_ref();
         let at = replica.replica.as_ref();
-        json!({
-            "server": at.map(|at| at.server),
-            "address": at.map(|at| &at.address),
-            "member": replica.member,
-            "state": replica_state_name(replica),
-            "version": inspected.map_or(replica.version, |inspected| inspected.version),
-            "adopted": inspected.map(|inspected| inspected.adopted),
-            "length": inspected.map(|inspected| inspected.length),
-            "mutations": inspected.map(|inspected| inspected.serial),
-            "corrupt_blocks": inspected.map(|inspected| inspected.corrupt_blocks),
-            "unreadable_blocks": inspected.map(|inspected| inspected.unreadable_blocks),
-            "sealed": inspected.map(|inspected| inspected.sealed),
-            "committed_length": inspected.and_then(|inspected| inspected.committed_length),
-        })
+        ReplicaJson {
+            server: at.map(|at| at.server),
+            address: at.map(|at| &at.address),
+            member: replica.member,
+            shard: None,
+            state: replica_state_name(replica),
+            version: inspected.map_or(replica.version, |inspected| inspected.version),
+            adopted: inspected.map(|inspected| inspected.adopted),
+            length: inspected.map(|inspected| inspected.length),
+            mutations: inspected.map(|inspected| inspected.serial),
+            corrupt_blocks: inspected.map(|inspected| inspected.corrupt_blocks),
+            unreadable_blocks: inspected.map(|inspected| inspected.unreadable_blocks),
+            sealed: inspected.map(|inspected| inspected.sealed),
+            committed_length: inspected.and_then(|inspected| inspected.committed_length),
+        }
     });
-    json!({
-        "path": position.path,
-        "index": position.index,
-        "handle": chunk.handle,
-        "version": chunk.version,
-        "confirmed": chunk.confirmed,
-        "goal": chunk.goal,
-        "health": health_name(chunk),
-        "lacks": shortage.map(Shortage::name),
-        "decision": may_need_decision(chunk).then(|| accept_command(chunk)).flatten(),
-        "replicas": replicas.collect::<Vec<_>>(),
-    })
+    ChunkJson {
+        path: position.path,
+        index: position.index,
+        handle: chunk.handle,
+        version: chunk.version,
+        confirmed: chunk.confirmed,
+        goal: chunk.goal,
+        code: None,
+        health: health_name(chunk),
+        lacks: shortage.map(Shortage::name),
+        decision: may_need_decision(chunk).then(|| accept_command(chunk)).flatten(),
+        replicas: replicas.collect(),
+    }
 }
 
 pub(super) struct ReplicaLocation<'a> {
@@ -189,20 +226,36 @@ impl<'a> From<&'a gfs_proto::pb::Replica> for ReplicaLocation<'a> {
     }
 }
 
-pub(super) fn misplaced_as_json(
-    position: &ChunkPosition<'_>,
+#[derive(Serialize)]
+struct LocationJson<'a> {
+    server: u64,
+    address: &'a str,
+    rack: &'a str,
+}
+
+#[derive(Serialize)]
+pub(super) struct MisplacedJson<'a> {
+    path: &'a str,
+    index: u32,
     handle: u64,
-    replicas: &[ReplicaLocation<'_>],
-) -> Value {
+    health: &'static str,
+    replicas: Vec<LocationJson<'a>>,
+}
+
+pub(super) fn misplaced_as_json<'a>(
+    position: &ChunkPosition<'a>,
+    handle: u64,
+    replicas: &'a [ReplicaLocation<'a>],
+) -> MisplacedJson<'a> {
     let replica =
-        |at: &ReplicaLocation<'_>| json!({"server": at.server, "address": at.address, "rack": at.rack});
-    json!({
-        "path": position.path,
-        "index": position.index,
-        "handle": handle,
-        "health": "misplaced",
-        "replicas": replicas.iter().map(replica).collect::<Vec<_>>(),
-    })
+        |at: &'a ReplicaLocation<'a>| LocationJson { server: at.server, address: at.address, rack: at.rack };
+    MisplacedJson {
+        path: position.path,
+        index: position.index,
+        handle,
+        health: "misplaced",
+        replicas: replicas.iter().map(replica).collect(),
+    }
 }
 
 pub(super) fn misplaced_as_text(
@@ -385,7 +438,8 @@ mod tests {
             replica(3, ReplicaState::Away, None),
         ];
         let away = chunk(ChunkHealth::Away, replicas);
-        let json = as_json(&ChunkPosition { path: "/f", index: 0 }, &away, None);
+        let json =
+            serde_json::to_value(as_json(&ChunkPosition { path: "/f", index: 0 }, &away, None)).unwrap();
         assert_eq!(json["decision"], "gfs fsck --accept c5@v8 --from s2 --given-up s1,s3");
         assert_eq!((&json["health"], &json["replicas"][0]["state"]), (&"away".into(), &"away".into()));
     }

@@ -16,7 +16,7 @@ pub(crate) fn fuzz_page(from: u32, page: &CheckChunksReply) {
         let position = ChunkPosition { path: "/f", index: chunk.index };
         let text = chunk_report::as_text(&position, chunk, shortage);
         let json = chunk_report::as_json(&position, chunk, shortage);
-        assert!(text.starts_with("/f #") && json["handle"] == chunk.handle);
+        assert!(text.starts_with("/f #") && json.handle == chunk.handle);
         // The best replica must be on a member that has answered.
         let best = chunk_report::server_with_best_replica(chunk);
         let is_best = |replica: &gfs_client::CheckedReplica| {

@@ -25,7 +25,7 @@ use gfs_proto::text::count_of;
 use gfs_proto::text::{escape_controls, shell_quote};
 use gfs_proto::volume::Group;
 use indicatif::ProgressBar;
-use serde_json::json;
+use serde::Serialize;
 
 use crate::args::Fsck;
 use crate::cmd::transfer::progress::progress_bar;
@@ -33,6 +33,7 @@ use crate::connection::session::Session;
 use crate::exit::{self, IfFound, error_with_advice, failed_with};
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::remote_path::join_path;
+use crate::output::results::ClusterResult;
 use chunk_report::{ChunkPosition, ReplicaLocation};
 use repair_capacity::{ServersByRoom, Shortage};
 
@@ -124,10 +125,14 @@ async fn accept_replica(
         }
         accepted => accepted?,
     };
-    let json =
-        json!({"handle": handle.raw(), "server": server.raw(), "version": accepted.raw(), "lost": lost});
+    let json = ClusterResult::ReplicaAccepted {
+        handle: handle.raw(),
+        server: server.raw(),
+        version: accepted.raw(),
+        lost: lost.as_deref(),
+    };
     session.print(&json, || {
-        let lost = lost.map_or(String::new(), |lost| format!("\nlost: {lost}"));
+        let lost = lost.as_ref().map_or(String::new(), |lost| format!("\nlost: {lost}"));
         format!(
             "{handle}: the replica of {server} is its content from {accepted} on; the other replicas are copied from it{lost}"
         )
@@ -135,7 +140,7 @@ async fn accept_replica(
 }
 
 /// Number of files and chunks checked, and of the chunks with each problem.
-#[derive(Default)]
+#[derive(Default, Serialize)]
 struct ProblemCounts {
     files: u64,
     chunks: u64,
@@ -146,8 +151,10 @@ struct ProblemCounts {
     damaged: u64,
     misplaced: u64,
     /// Chunks that can't be repaired because chunkservers are full.
+    #[serde(skip)]
     without_space: u64,
     /// Chunks that should have more replicas than there are live chunkservers.
+    #[serde(skip)]
     without_servers: u64,
     /// Old versions and deleted files with fewer replicas than their directory asks for.
     short_versions: u64,
@@ -178,10 +185,7 @@ impl ProblemCounts {
 
     /// Prints the summary. If something is wrong, the error says what to do.
     fn print_summary_and_fail_if_bad(&self, session: &Session) -> Result<()> {
-        let Self { files, chunks, below_goal, away, waiting, lost, damaged, misplaced, .. } = *self;
-        let json = json!({"files": files, "chunks": chunks, "below_goal": below_goal, "away": away,
-            "waiting": waiting, "lost": lost, "damaged": damaged, "misplaced": misplaced, "short_versions": self.short_versions, "short_deleted": self.short_deleted});
-        session.print(&json, || self.describe())?;
+        session.print(self, || self.describe())?;
         if self.short_deleted > 0 {
             exit::print_to_stderr(&format!(
                 "gfs: the replication factor of {} in the trash is below that of their directories: {SET_AGAIN}",
@@ -309,7 +313,7 @@ impl Checker<'_> {
         for (path, error) in unchecked {
             let why = exit::message_of(&error.into());
             let text = || escape_controls(&format!("not checked: {why}"));
-            self.session.print(&json!({"volume": path, "error": why}), text)?;
+            self.session.print(&ClusterResult::VolumeUnchecked { volume: &path, error: &why }, text)?;
         }
         Ok(first)
     }

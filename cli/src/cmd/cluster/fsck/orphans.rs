@@ -2,11 +2,11 @@
 
 use anyhow::Result;
 use gfs_proto::id::{ChunkHandle, ServerId};
-use serde_json::json;
 
 use crate::args::Fsck;
 use crate::connection::session::Session;
 use crate::output::print_line;
+use crate::output::results::ClusterResult;
 
 pub(super) async fn list(session: &Session) -> Result<()> {
     let mut after = ChunkHandle::default();
@@ -18,7 +18,7 @@ pub(super) async fn list(session: &Session) -> Result<()> {
         for orphan in page {
             count += 1;
             let servers: Vec<String> = orphan.servers.iter().map(ServerId::to_string).collect();
-            let json = json!({"handle": orphan.handle.raw(), "servers": servers});
+            let json = ClusterResult::Orphan { handle: orphan.handle.raw(), servers: &servers };
             session.print(&json, || format!("{}  on {}", orphan.handle, servers.join(", ")))?;
         }
     }
@@ -35,7 +35,7 @@ pub(super) async fn release(session: &Session, args: &Fsck) -> Result<()> {
     } else {
         admin.release_orphans().await?
     }
-    session.print(&json!({"released": true}), || {
+    session.print(&ClusterResult::OrphansReleased { released: true }, || {
         "the chunkservers are deleting the chunks that the masters don't know".to_owned()
     })
 }

@@ -2,7 +2,6 @@
 
 use gfs_client::{CheckedReplica, ChunkHealth, ChunkPieces};
 use gfs_proto::text::escape_controls;
-use serde_json::{Value, json};
 
 use super::chunk_report::{self, ChunkPosition, ReplicaLocation, is_damaged, is_unreadable, whole_members};
 use super::repair_capacity::Shortage;
@@ -27,16 +26,16 @@ fn accept_command(pieces: &ChunkPieces) -> Option<String> {
     Some(chunk_report::command_to_accept(chunk, best))
 }
 
-pub(super) fn as_json(
-    position: &ChunkPosition<'_>,
-    pieces: &ChunkPieces,
+pub(super) fn as_json<'a>(
+    position: &ChunkPosition<'a>,
+    pieces: &'a ChunkPieces,
     shortage: Option<Shortage>,
-) -> Value {
+) -> chunk_report::ChunkJson<'a> {
     let mut json = chunk_report::as_json(position, &pieces.chunk, shortage);
-    json["code"] = json!(pieces.code);
-    json["decision"] = json!(accept_command(pieces));
-    for (piece, shard) in json["replicas"].as_array_mut().into_iter().flatten().zip(&pieces.shards) {
-        piece["shard"] = json!(shard);
+    json.code = Some(pieces.code);
+    json.decision = accept_command(pieces);
+    for (piece, shard) in json.replicas.iter_mut().zip(&pieces.shards) {
+        piece.shard = Some(*shard);
     }
     json
 }

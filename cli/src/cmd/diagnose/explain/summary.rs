@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gfs_client::ReplicaState;
 use gfs_client::fs::{Code, ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation};
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 /// How many chunks of a kind are named, and how many servers are listed without `--all`.
 const EXAMPLES_MAX: usize = 3;
@@ -79,6 +79,29 @@ struct Holder {
     replicas: BTreeMap<&'static str, u64>,
 }
 
+#[derive(Serialize)]
+struct HolderJson<'a> {
+    server: u64,
+    address: &'a str,
+    rack: &'a str,
+    obstacle: Option<&'a String>,
+    replicas: &'a BTreeMap<&'a str, u64>,
+}
+
+#[derive(Serialize)]
+pub(super) struct SummaryJson<'a> {
+    files: u64,
+    chunks: u64,
+    coded: u64,
+    saved_bytes: u64,
+    coding: BTreeMap<&'a String, u64>,
+    troubled: u64,
+    unreadable: u64,
+    refused: u64,
+    more: bool,
+    servers: Vec<HolderJson<'a>>,
+}
+
 impl Summary {
     /// `prefix` stands before the indexes of the chunks.
     pub(super) fn add_page(&mut self, page: &Explanation, prefix: &str) {
@@ -123,23 +146,27 @@ impl Summary {
         self.troubles.iter().filter(|(kind, _)| kind.rank < worst).map(|(_, trouble)| trouble.chunks).sum()
     }
 
-    pub(super) fn to_json(&self) -> Value {
+    pub(super) fn to_json(&self) -> SummaryJson<'_> {
         let servers = self.servers.iter().map(|(id, Holder { server, replicas })| {
             let obstacle = Some(&server.obstacle).filter(|obstacle| !obstacle.is_empty());
-            json!({"server": id, "address": server.address, "rack": server.rack, "obstacle": obstacle, "replicas": replicas})
+            HolderJson { server: *id, address: &server.address, rack: &server.rack, obstacle, replicas }
         });
-        json!({
-            "files": self.files,
-            "chunks": self.chunks,
-            "coded": self.coded,
-            "saved_bytes": self.saved_bytes,
-            "coding": self.coding_waits.iter().map(|(reason, wait)| (reason, wait.chunks)).collect::<BTreeMap<_, _>>(),
-            "troubled": self.count_worst(usize::MAX),
-            "unreadable": self.count_worst(UNREADABLE_PROBLEMS),
-            "refused": self.refused,
-            "more": self.is_cut_short,
-            "servers": servers.collect::<Vec<_>>(),
-        })
+        SummaryJson {
+            files: self.files,
+            chunks: self.chunks,
+            coded: self.coded,
+            saved_bytes: self.saved_bytes,
+            coding: self
+                .coding_waits
+                .iter()
+                .map(|(reason, wait)| (reason, wait.chunks))
+                .collect::<BTreeMap<_, _>>(),
+            troubled: self.count_worst(usize::MAX),
+            unreadable: self.count_worst(UNREADABLE_PROBLEMS),
+            refused: self.refused,
+            more: self.is_cut_short,
+            servers: servers.collect(),
+        }
     }
 
     pub(super) fn to_text(&self, lists_all: bool) -> String {
@@ -311,24 +338,48 @@ pub(super) fn describe_replicas(chunk: &ExplainedChunk) -> String {
     }
 }
 
-pub(super) fn chunk_to_json(path: &str, chunk: &ExplainedChunk) -> Value {
-    let replicas = chunk.replicas.iter().map(
-        |replica| json!({"server": replica.server, "state": state_name(replica), "shard": replica.shard}),
-    );
+#[derive(Serialize)]
+struct ReplicaJson {
+    server: u64,
+    state: &'static str,
+    shard: Option<u32>,
+}
+
+#[derive(Serialize)]
+pub(super) struct ChunkJson<'a> {
+    path: &'a str,
+    index: u32,
+    handle: u64,
+    goal: u32,
+    replicas: Vec<ReplicaJson>,
+    code: Option<String>,
+    coding: Option<String>,
+    coding_text: Option<String>,
+    problem: Option<String>,
+    repair: Option<String>,
+    repair_text: Option<String>,
+}
+
+pub(super) fn chunk_to_json<'a>(path: &'a str, chunk: &'a ExplainedChunk) -> ChunkJson<'a> {
+    let replicas = chunk.replicas.iter().map(|replica| ReplicaJson {
+        server: replica.server,
+        state: state_name(replica),
+        shard: replica.shard,
+    });
     let unless_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
-    json!({
-        "path": path,
-        "index": chunk.index,
-        "handle": chunk.handle,
-        "goal": chunk.goal,
-        "replicas": replicas.collect::<Vec<_>>(),
-        "code": unless_empty(&chunk.code),
-        "coding": unless_empty(&chunk.coding),
-        "coding_text": unless_empty(&chunk.coding_text),
-        "problem": unless_empty(&chunk.problem),
-        "repair": unless_empty(&chunk.repair),
-        "repair_text": unless_empty(&chunk.repair_text),
-    })
+    ChunkJson {
+        path,
+        index: chunk.index,
+        handle: chunk.handle,
+        goal: chunk.goal,
+        replicas: replicas.collect(),
+        code: unless_empty(&chunk.code),
+        coding: unless_empty(&chunk.coding),
+        coding_text: unless_empty(&chunk.coding_text),
+        problem: unless_empty(&chunk.problem),
+        repair: unless_empty(&chunk.repair),
+        repair_text: unless_empty(&chunk.repair_text),
+    }
 }
 
 #[cfg(test)]

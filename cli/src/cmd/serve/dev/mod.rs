@@ -219,6 +219,14 @@ pub(crate) fn fuzz_directory(bytes: &[u8], status: &pb::ClusterStatusReply) {
     }
 }
 
+#[derive(Serialize)]
+struct StartedJson<'a> {
+    #[serde(flatten)]
+    cluster: ClusterFile,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    page: Option<&'a str>,
+}
+
 fn print_instructions(
     flags: &args::Dev,
     plan: &ClusterPlan,
@@ -227,11 +235,7 @@ fn print_instructions(
     page: Option<&str>,
 ) -> Result<()> {
     if flags.json {
-        let mut value = serde_json::to_value(cluster_file(plan, children.servers_with_pids()))?;
-        if let Some(link) = page {
-            value["page"] = link.into();
-        }
-        return print_json(&value);
+        return print_json(&StartedJson { cluster: cluster_file(plan, children.servers_with_pids()), page });
     }
     print_line(&format!(
         "A cluster of {}, {} and {} is up in {}. To use it, run in another terminal:",
