@@ -11,7 +11,8 @@ use gfs_types::pb::change_access_request::Change;
 use gfs_types::time::UnixMs;
 use gfs_types::{Error, Result, pb};
 
-use crate::state::core::{Core, unimplemented_to_not_upgraded};
+use crate::state::core::Core;
+use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
 use crate::tree::route::Effect;
 use crate::values::address::{At, parse_path};
 
@@ -311,7 +312,7 @@ macro_rules! ask {
     }};
 }
 
-impl Core {
+impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn identify(&self, request: pb::IdentifyRequest) -> Result<pb::IdentifyReply> {
         match ask!(self.identify(request)) {
@@ -416,26 +417,6 @@ impl Core {
         Ok(())
     }
 
-    pub(crate) async fn add_user(self: &Arc<Self>, user: &User) -> Result<Token> {
-        let token = self.put_user(request_with(Box::pin(self.record_of(user)).await?)).await?;
-        self.disable_if_wanted(user).await.map(|()| token)
-    }
-
-    pub(crate) async fn replace_user(self: &Arc<Self>, user: &User) -> Result<Token> {
-        let request = request_with(Box::pin(self.record_of(user)).await?);
-        let token = self.put_user(pb::PutUserRequest { replace: true, ..request }).await?;
-        self.disable_if_wanted(user).await.map(|()| token)
-    }
-
-    /// Disables first and enables last, so that the user never has more rights than before or after.
-    #[gfs_transport::boxed]
-    pub(crate) async fn update_user(self: &Arc<Self>, user: &User) -> Result<()> {
-        let record = self.record_of(user).await?;
-        self.disable_if_wanted(user).await?;
-        self.observe_rev(ask!(self.update_user(pb::UpdateUserRequest { user: Some(record) }))?.rev);
-        if user.is_disabled { Ok(()) } else { self.enable_user(&user.name).await }
-    }
-
     async fn disable_if_wanted(&self, user: &User) -> Result<()> {
         if user.is_disabled { self.disable_user(&user.name).await } else { Ok(()) }
     }
@@ -452,25 +433,6 @@ impl Core {
     async fn send_disable_user(&self, request: pb::DisableUserRequest) -> Result<()> {
         self.observe_rev(ask!(self.disable_user(request))?.rev);
         Ok(())
-    }
-
-    async fn record_of(self: &Arc<Self>, user: &User) -> Result<pb::UserRecord> {
-        let Some(path) = &user.directory else { return Ok(user.to_wire(None)) };
-        let path = parse_path(path)?;
-        let (mut way, mut directory) = (String::new(), 0);
-        // The masters follow no link on the way to a token's directory.
-        for name in path.names() {
-            way = format!("{way}/{name}");
-            let look =
-                |core: Arc<Self>, at: At| async move { core.look_up(&at.itself(), 0, Duration::ZERO).await };
-            let found = self.route(&At::from(way.clone()), Effect::Reads, look).await?.attributes;
-            if !found.is_directory() {
-                return Err(Error::NotADirectory { path: way });
-            }
-            directory = found.id.raw();
-        }
-        let confinement = pb::Confinement { path: path.to_string(), directory };
-        Ok(user.to_wire(Some(confinement)))
     }
 
     /// Stores a user. The token is made here, so the masters see only its hash, and a retry is harmless.
@@ -534,6 +496,49 @@ impl Core {
         let reply = ask!(self.revoke(pb::RevokeServerRequest { server: server.raw() }))?;
         self.observe_rev(reply.rev);
         Ok(())
+    }
+}
+
+impl Core {
+    pub(crate) async fn add_user(self: &Arc<Self>, user: &User) -> Result<Token> {
+        let token = self.masters.put_user(request_with(Box::pin(self.record_of(user)).await?)).await?;
+        self.masters.disable_if_wanted(user).await.map(|()| token)
+    }
+
+    pub(crate) async fn replace_user(self: &Arc<Self>, user: &User) -> Result<Token> {
+        let request = request_with(Box::pin(self.record_of(user)).await?);
+        let token = self.masters.put_user(pb::PutUserRequest { replace: true, ..request }).await?;
+        self.masters.disable_if_wanted(user).await.map(|()| token)
+    }
+
+    /// Disables first and enables last, so that the user never has more rights than before or after.
+    #[gfs_transport::boxed]
+    pub(crate) async fn update_user(self: &Arc<Self>, user: &User) -> Result<()> {
+        let record = self.record_of(user).await?;
+        self.masters.disable_if_wanted(user).await?;
+        let masters = &self.masters;
+        masters.observe_rev(ask!(masters.update_user(pb::UpdateUserRequest { user: Some(record) }))?.rev);
+        if user.is_disabled { Ok(()) } else { self.masters.enable_user(&user.name).await }
+    }
+
+    async fn record_of(self: &Arc<Self>, user: &User) -> Result<pb::UserRecord> {
+        let Some(path) = &user.directory else { return Ok(user.to_wire(None)) };
+        let path = parse_path(path)?;
+        let (mut way, mut directory) = (String::new(), 0);
+        // The masters follow no link on the way to a token's directory.
+        for name in path.names() {
+            way = format!("{way}/{name}");
+            let look = |core: Arc<Self>, at: At| async move {
+                core.masters.look_up(&at.itself(), 0, Duration::ZERO).await
+            };
+            let found = self.route(&At::from(way.clone()), Effect::Reads, look).await?.attributes;
+            if !found.is_directory() {
+                return Err(Error::NotADirectory { path: way });
+            }
+            directory = found.id.raw();
+        }
+        let confinement = pb::Confinement { path: path.to_string(), directory };
+        Ok(user.to_wire(Some(confinement)))
     }
 }
 

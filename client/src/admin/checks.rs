@@ -6,14 +6,14 @@ use futures::FutureExt;
 use gfs_transport::leader::Master;
 use gfs_types::{Result, pb};
 
-use crate::state::core::{Core, unimplemented_to_not_upgraded};
+use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
 
 /// How often the leader is asked how far a comparison is.
 const POLL_PERIOD: Duration = Duration::from_millis(200);
 /// A backup is complete without its date, so the call that stores the date gives up soon.
 const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Core {
+impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn check_status(&self) -> Result<pb::CheckStatus> {
         self.ask_upgraded_leader(|master: Master| async move {

@@ -5,7 +5,7 @@ use gfs_types::coding::Code;
 use gfs_types::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 use gfs_types::{Error, Result, pb};
 
-use crate::state::core::Core;
+use crate::state::master_group::MasterGroup;
 
 /// Number of chunks on one page. Most files have fewer.
 const PAGE_CHUNKS: u32 = 1024;
@@ -24,7 +24,7 @@ pub struct ChunkPieces {
     pub group_has_shards: bool,
 }
 
-impl Core {
+impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn check_chunks(&self, file: EntryId, first: u32) -> Result<pb::CheckChunksReply> {
         let request = pb::CheckChunksRequest { file: file.raw(), first, count: PAGE_CHUNKS };

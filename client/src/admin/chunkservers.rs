@@ -6,7 +6,7 @@ use gfs_transport::leader::Master;
 use gfs_types::id::{EntryId, ServerId};
 use gfs_types::{Error, Result, pb};
 
-use crate::state::core::Core;
+use crate::state::master_group::MasterGroup;
 use crate::state::session::Answer;
 
 /// A chunkserver in the cluster's list.
@@ -109,7 +109,7 @@ impl StopCheck {
     }
 }
 
-impl Core {
+impl MasterGroup {
     /// Asks the leader to change a setting. Repeating such a request does no harm, so it needs no request id.
     pub(super) async fn change_setting<F: Answer<pb::RevReply>>(
         &self,

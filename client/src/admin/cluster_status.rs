@@ -11,7 +11,7 @@ use gfs_types::{Error, Result};
 use tonic::{Code, Response, Status};
 
 use crate::admin::chunkservers::Drain;
-use crate::state::core::Core;
+use crate::state::master_group::MasterGroup;
 use crate::values::entry::Server;
 
 /// Number of chunks on one page. Most files have fewer.
@@ -281,7 +281,7 @@ pub(super) fn none_if_unimplemented<T>(
     }
 }
 
-impl Core {
+impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn disk_free(&self) -> Result<Vec<ServerStatus>> {
         let ask = |mut master: Master| async move { master.disk_free(pb::DiskFreeRequest {}).await };
@@ -298,7 +298,7 @@ impl Core {
         Ok(reply)
     }
     pub(crate) async fn leader(&self) -> Result<LeaderReply> {
-        self.masters.discover_leader().await
+        self.channel.discover_leader().await
     }
 
     #[gfs_transport::boxed]
@@ -317,7 +317,7 @@ impl Core {
     #[gfs_transport::boxed]
     pub(crate) async fn hold_version(&self, hold: bool) -> Result<u32> {
         let mut backoff = self.backoff();
-        self.masters.refresh_members().await?;
+        self.channel.refresh_members().await?;
         loop {
             match self.try_hold_version(hold).await {
                 Err(error @ Error::Unavailable { .. }) => backoff.pause(&error).await.or(Err(error))?,
@@ -331,7 +331,7 @@ impl Core {
             let answer = none_if_unimplemented(master.hold_version(pb::HoldVersionRequest { hold }).await);
             answer.map(|reply| reply.into_inner().map(|reply| reply.version)).map_err(Error::from)
         };
-        let answers = self.masters.ask_each(ask).await;
+        let answers = self.channel.ask_each(ask).await;
         if answers.iter().any(|(_, answer)| matches!(answer, Err(Error::HasVolumes {}))) {
             return Err(Error::HasVolumes {});
         }

@@ -11,7 +11,7 @@ use gfs_types::limits::RELAY_TIMEOUT;
 use gfs_types::volume::Volume;
 use gfs_types::{Error, Result, Retry, pb};
 
-use crate::state::core::{Core, unimplemented_to_not_upgraded};
+use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
 
 /// How many masters are tried as the relay of one question.
 const RELAYS_MAX: usize = 3;
@@ -81,7 +81,7 @@ pub(super) async fn list_processes(masters: &MasterChannel) -> Result<Vec<Server
     Ok(best.processes.iter().cloned().map(with_relays).collect())
 }
 
-impl Core {
+impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn explain(&self, file: EntryId, first: u32) -> Result<pb::Explanation> {
         let request = pb::ExplainRequest { file: file.raw(), first };
@@ -133,7 +133,7 @@ impl Core {
         for relay in &process.relays {
             // The usual connection would give up before the relay does.
             let timeout = 2 * RELAY_TIMEOUT;
-            let channel = net::channel(self.environment.net.clone(), relay, timeout)?;
+            let channel = net::channel(self.sessions.environment().net.clone(), relay, timeout)?;
             // A volume answers only calls that name it.
             let master = if process.volume.is_some() {
                 Master::of_cluster(channel, cluster)

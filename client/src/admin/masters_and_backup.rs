@@ -11,7 +11,8 @@ use gfs_types::pb::{self, BackupPart, MasterMember};
 use gfs_types::{Error, Result, Retry};
 use tonic::Streaming;
 
-use crate::state::core::{Core, unimplemented_to_not_upgraded};
+use crate::state::core::Core;
+use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
 
 /// A stream with a backup of the metadata: the bytes of a file that `gfs restore` reads.
 #[derive(Debug)]
@@ -43,7 +44,7 @@ impl Backup {
                 Err(error) => {
                     let deadline = self.deadline.get_or_insert_with(|| self.core.backoff());
                     deadline.pause(&error).await?;
-                    self.parts = self.core.open_backup_stream(deadline.remaining()).await?;
+                    self.parts = self.core.masters.open_backup_stream(deadline.remaining()).await?;
                 }
             }
         }
@@ -58,7 +59,7 @@ impl Backup {
     }
 }
 
-impl Core {
+impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn promote_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
         let request = pb::PromoteMasterRequest { master: master.raw() };
@@ -93,16 +94,18 @@ impl Core {
         Ok(id)
     }
 
-    pub(crate) async fn backup(self: &Arc<Self>) -> Result<Backup> {
-        let parts = self.open_backup_stream(self.timeout()).await?;
-        Ok(Backup { core: self.clone(), parts, deadline: None, has_begun: false, is_complete: false })
-    }
-
     #[gfs_transport::boxed]
     async fn open_backup_stream(&self, timeout: Duration) -> Result<Streaming<BackupPart>> {
         let ask = |master: Master| async move {
             unimplemented_to_not_upgraded(master.masters().backup(pb::BackupRequest {}).await)
         };
         self.ask_leader(timeout, ask).await
+    }
+}
+
+impl Core {
+    pub(crate) async fn backup(self: &Arc<Self>) -> Result<Backup> {
+        let parts = self.masters.open_backup_stream(self.timeout()).await?;
+        Ok(Backup { core: self.clone(), parts, deadline: None, has_begun: false, is_complete: false })
     }
 }

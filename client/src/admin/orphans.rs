@@ -5,7 +5,7 @@ use gfs_transport::leader::Master;
 use gfs_types::id::{ChunkHandle, ServerId};
 use gfs_types::{Result, pb};
 
-use crate::state::core::Core;
+use crate::state::master_group::MasterGroup;
 
 /// A chunk that chunkservers hold but the masters don't know.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,7 +17,7 @@ pub struct Orphan {
     pub servers: Vec<ServerId>,
 }
 
-impl Core {
+impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn orphans(&self, after: ChunkHandle) -> Result<Vec<Orphan>> {
         let request = pb::ListOrphansRequest { after: after.raw() };

@@ -8,7 +8,7 @@ use gfs_types::overview::{ClusterOverview, FindingChange, TrafficCurve};
 use gfs_types::{Error, Result, Retry, pb};
 
 use crate::admin::cluster_status::none_if_unimplemented;
-use crate::state::core::Core;
+use crate::state::master_group::MasterGroup;
 
 /// If no leader answers for this long, the overview says so. An election takes far less.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(4);
@@ -23,7 +23,7 @@ pub enum Span {
     Day,
 }
 
-impl Core {
+impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn overview(&self) -> Result<ClusterOverview> {
         let why = match self.ask_for_overview().await {
@@ -31,7 +31,11 @@ impl Core {
             Err(error) if error.retry() != Retry::Never => error.to_string(),
             answer => return answer,
         };
-        Ok(ClusterOverview::without_leader(self.cluster.to_string(), &why, self.environment.clock.wall()))
+        Ok(ClusterOverview::without_leader(
+            self.cluster.to_string(),
+            &why,
+            self.sessions.environment().clock.wall(),
+        ))
     }
 
     async fn ask_for_overview(&self) -> Result<ClusterOverview> {
@@ -51,7 +55,7 @@ impl Core {
                 pb::ClusterDetailsReply { status: Some(self.cluster_status().await?), ..Default::default() }
             }
         };
-        Ok(ClusterOverview::of_older_leader(&details, self.environment.clock.wall()))
+        Ok(ClusterOverview::of_older_leader(&details, self.sessions.environment().clock.wall()))
     }
 
     #[gfs_transport::boxed]

@@ -10,7 +10,7 @@ use gfs_transport::trace::TrailNote;
 use gfs_types::volume::Volume;
 use gfs_types::{Error, Result, pb};
 
-use crate::state::core::{Core, unimplemented_to_not_upgraded};
+use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
 
 /// Without a leader for this long, the spans of the other masters are all there is.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(8);
@@ -29,7 +29,7 @@ pub struct TrailNotes {
     pub left_out: u64,
 }
 
-impl Core {
+impl MasterGroup {
     /// Asks each master, because an earlier leader has what clients told it, and the leader also for the chunkservers.
     #[gfs_transport::boxed]
     pub(super) async fn collect_notes(
@@ -44,12 +44,12 @@ impl Core {
         let own_notes = |master| ask(master, false).map(|reply| Ok(reply?.into_inner()));
         let mut of_volumes = Vec::new();
         for volume in &volumes {
-            let masters = self.masters.to_volume(volume)?;
+            let masters = self.channel.to_volume(volume)?;
             of_volumes.push(async move { masters.ask_each(own_notes).await });
         }
         let (leader, mut answers, of_volumes) = tokio::join!(
             self.ask_leader(self.timeout().min(LEADER_TIMEOUT), |master| ask(master, true)),
-            self.masters.ask_each(own_notes),
+            self.channel.ask_each(own_notes),
             join_all(of_volumes),
         );
         let mut found = TrailNotes::default();
@@ -59,7 +59,7 @@ impl Core {
                     |answer: &Result<pb::CallsReply>| answer.as_ref().is_ok_and(|it| it.name == leader.name);
                 let known =
                     answers.iter().find(|(_, answer)| is_leader(answer)).map(|(address, _)| address.clone());
-                let address = known.or_else(|| self.masters.leader()).unwrap_or_default();
+                let address = known.or_else(|| self.channel.leader()).unwrap_or_default();
                 answers.retain(|(other, _)| *other != address);
                 answers.push((address, Ok(leader)));
             }

@@ -35,7 +35,7 @@ impl Core {
             None => {
                 let request = pb::InspectChunkRequest { handle: chunk.handle.raw(), only_reports: false };
                 let ask = move |mut master: Master| async move { master.inspect_chunk(request).await };
-                self.ask_leader(self.timeout(), ask).await?.passes.into()
+                self.masters.ask_leader(self.timeout(), ask).await?.passes.into()
             }
         };
         self.cache.put_listed_chunk(chunk.handle, ListedChunk { file, passes: passes.clone() }, self.now());

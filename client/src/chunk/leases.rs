@@ -70,12 +70,12 @@ impl Core {
         count: u32,
         timeout: Duration,
     ) -> Result<pb::LocateReply> {
-        let freshness = self.freshness(self.options.max_staleness);
+        let freshness = self.masters.freshness(self.options.max_staleness);
         let request =
             pb::LocateRequest { file: file.raw(), first: first.raw(), count, freshness: Some(freshness) };
         let ask = |mut master: Master| async move { master.locate(request).await };
-        let reply = self.ask_master_with_freshness(freshness, timeout, ask).await?;
-        self.observe_rev(reply.rev);
+        let reply = self.masters.ask_master_with_freshness(freshness, timeout, ask).await?;
+        self.masters.observe_rev(reply.rev);
         self.cache.avoid_slow(&reply.slow, self.now());
         Ok(reply)
     }
@@ -195,8 +195,8 @@ impl Core {
         let ask = |mut master: Master| async move {
             master.stat(pb::StatRequest { id, ..Default::default() }).await
         };
-        let reply = self.ask_leader(timeout, ask).await?;
-        self.observe_rev(reply.rev);
+        let reply = self.masters.ask_leader(timeout, ask).await?;
+        self.masters.observe_rev(reply.rev);
         file.update_chunk_count(Entry::parse(reply.entry)?.chunk_count, reply.rev);
         Ok(())
     }
@@ -240,8 +240,8 @@ impl Core {
             let asked_at = self.now();
             async move { master.find_lease(request).await.map(|response| response.map(|reply| (reply, asked_at))) }
         };
-        let (reply, asked_at) = self.ask_leader(timeout, ask).await?;
-        self.observe_rev(reply.rev);
+        let (reply, asked_at) = self.masters.ask_leader(timeout, ask).await?;
+        self.masters.observe_rev(reply.rev);
         self.cache_lease(file, index, reply.lease, asked_at)?
             .ok_or_else(|| Error::internal("a master answered without a lease"))
     }
@@ -257,6 +257,7 @@ impl Core {
     ) -> Result<Option<Arc<Lease>>> {
         let id = file.id.raw();
         let (reply, asked_at) = self
+            .masters
             .sessions
             .change_once(timeout, |mut master, request| {
                 let message = pb::AddChunkRequest {
@@ -271,7 +272,7 @@ impl Core {
                 }
             })
             .await?;
-        self.observe_rev(reply.rev);
+        self.masters.observe_rev(reply.rev);
         if reply.index < count {
             return Err(Error::internal("a master added a chunk in the middle of a file"));
         }

@@ -320,7 +320,7 @@ impl PendingMutation {
         let request = self.request.id();
         if self.kind != MutationKind::Sync {
             // Chunkservers forget the request ids of an expired session, so a repeat could be executed twice.
-            core.sessions.check_open(request.client)?;
+            core.masters.sessions.check_open(request.client)?;
         }
         let links = core.links.showing(&lease.passes);
         if self.acknowledged {
@@ -350,7 +350,7 @@ impl PendingMutation {
         let Lease { handle, version, .. } = *lease;
         let first_unacked = self.request.first_unacked();
         let durability = self.durability;
-        let lock_mark = core.sessions.mark_for_write()?;
+        let lock_mark = core.masters.sessions.mark_for_write()?;
         let mutation = Mutation { handle, version, request, first_unacked, durability, lock_mark };
         let primary = &lease.primary;
         // A request with much data takes longer, even if the server is healthy.
@@ -382,10 +382,10 @@ impl PendingMutation {
         }
         // A chunkserver can learn of the session's end before this client does.
         if let Err(Error::SessionExpired { client }) = reply
-            && core.sessions.has_locks()
+            && core.masters.sessions.has_locks()
         {
-            core.sessions.expire(client);
-            core.sessions.check_not_lost()?;
+            core.masters.sessions.expire(client);
+            core.masters.sessions.check_not_lost()?;
         }
         let reply = reply?;
         fault::try_reach("client::mutation_answered").await?;

@@ -369,7 +369,7 @@ async fn request_new_grant(
         renews: false,
     };
     let ask = |mut master: Master| async move { master.find_lease(request).await };
-    if let Err(error) = core.ask_leader(time_limit.min(PRIMARY_TIMEOUT), ask).await {
+    if let Err(error) = core.masters.ask_leader(time_limit.min(PRIMARY_TIMEOUT), ask).await {
         tracing::debug!(file = %file.id, %index, %error, "no primary available to confirm committed data");
     }
 }

@@ -62,8 +62,8 @@ async fn renew_lease(core: &Core, file: EntryId, index: ChunkIndex) -> Result<()
         ..Default::default()
     };
     let ask = |mut master: Master| async move { master.find_lease(request).await };
-    let reply = core.ask_leader(RENEWAL_TIMEOUT, ask).await?;
-    core.observe_rev(reply.rev);
+    let reply = core.masters.ask_leader(RENEWAL_TIMEOUT, ask).await?;
+    core.masters.observe_rev(reply.rev);
     if let Some(lease) = Lease::parse(index, reply.lease.unwrap_or_default(), asked_at)? {
         core.cache.renew_lease(file, lease, core.now());
     }

@@ -258,7 +258,7 @@ impl Login {
         if current.replaced_at.is_some_and(|at| core.now().since(at) < OLD_REFUSALS_FOR) {
             return Ok(true);
         }
-        let (source, masters) = (TokenSource::File(file.clone()), core.masters.addresses());
+        let (source, masters) = (TokenSource::File(file.clone()), core.masters.channel.addresses());
         let reading = tokio::task::spawn_blocking(move || source.candidates(&masters));
         let found = reading.await.map_err(Error::internal)??.tokens;
         // `gfs login` puts a new token first. After a missed CA rotation, only its addresses show its cluster.
@@ -290,8 +290,8 @@ impl Login {
     /// The user as whom the client's masters see this network; `None` if they refuse its token.
     async fn user_of(&self, core: &Core, net: &Arc<TokenNet>) -> Result<Option<pb::UserRecord>> {
         let environment = Environment { net: net.clone(), ..self.environment.clone() };
-        let masters = MasterChannel::new(&environment, &core.masters.addresses())?;
-        masters.bind_to_cluster(core.cluster)?;
+        let masters = MasterChannel::new(&environment, &core.masters.channel.addresses())?;
+        masters.bind_to_cluster(core.masters.cluster)?;
         let ask = |master: Master| async move {
             Ok(master.access().identify(pb::IdentifyRequest::default()).await?.into_inner())
         };
@@ -329,7 +329,8 @@ impl Net for Login {
 
 async fn identify(core: &Core, saved: &Token) -> Result<pb::IdentifyReply> {
     let saved_authorities = saved.authorities.iter().map(Fingerprint::to_bytes).collect();
-    core.identify(pb::IdentifyRequest { saved_authorities, period_ms: IDENTIFY_PERIOD.as_secs() * 1000 })
+    core.masters
+        .identify(pb::IdentifyRequest { saved_authorities, period_ms: IDENTIFY_PERIOD.as_secs() * 1000 })
         .await
 }
 

@@ -18,10 +18,11 @@ use tokio_util::sync::CancellationToken;
 use crate::chunk::renewals;
 use crate::connect::tell;
 use crate::file::hold_open;
-use crate::state::core::{Core, HeldFiles, UnsupportedCallMemo};
+use crate::state::core::{Core, HeldFiles};
 use crate::state::latencies::Latencies;
 use crate::state::local_host::LocalHost;
 use crate::state::location_cache::Cache;
+use crate::state::master_group::MasterGroup;
 use crate::state::session::Sessions;
 use crate::state::session::scope::{Fence, SessionScope};
 use crate::state::spare_drafts::SpareDrafts;
@@ -51,10 +52,11 @@ async fn connect_to_root_group(
     options: Options,
 ) -> Result<Arc<Core>> {
     let (core, stop) = start_for_root_group(environment, masters, options).await?;
-    tokio::spawn(
-        stop.run_until_cancelled_owned(tell::keep_telling(Arc::downgrade(&core), core.masters.notebook())),
-    );
-    if core.masters.has_volumes() {
+    tokio::spawn(stop.run_until_cancelled_owned(tell::keep_telling(
+        Arc::downgrade(&core),
+        core.masters.span_store.clone(),
+    )));
+    if core.masters.channel.has_volumes() {
         core.refresh_volumes().await?;
     }
     Ok(core)
@@ -101,13 +103,13 @@ async fn start_for_root_group(
 /// A client for a lock: with the same connections and settings, but with sessions and caches of its own.
 pub(crate) fn with_own_session(root: &Core, fence: Fence) -> Arc<Core> {
     let scope = SessionScope { volume: None, fence: Some(fence) };
-    let sessions = Arc::new(Sessions::new(&root.environment, &root.masters, root.timeout(), scope));
-    start(sessions, Shared::of(root), Group::ROOT, root.cluster, Weak::new()).0
+    let sessions = Arc::new(Sessions::new(&root.environment, &root.masters.channel, root.timeout(), scope));
+    start(sessions, Shared::of(root), Group::ROOT, root.masters.cluster, Weak::new()).0
 }
 
 /// The part of a client that talks to the masters of a volume. Sends no message.
 pub(super) fn start_for_volume(root: &Arc<Core>, volume: &Volume, masters: &MasterChannel) -> Arc<Core> {
-    let scope = SessionScope { volume: Some(volume.clone()), fence: root.sessions.fence().cloned() };
+    let scope = SessionScope { volume: Some(volume.clone()), fence: root.masters.sessions.fence().cloned() };
     let sessions = Arc::new(Sessions::new(&root.environment, masters, root.timeout(), scope));
     start(sessions, Shared::of(root), volume.group, volume.cluster, Arc::downgrade(root)).0
 }
@@ -149,7 +151,7 @@ fn start(
 ) -> (Arc<Core>, CancellationToken) {
     let Shared { links, options, write_budget, latencies, local_host, chunk_bytes, volumes, runtime } =
         shared;
-    let (environment, masters) = (sessions.environment().clone(), sessions.masters().clone());
+    let environment = sessions.environment().clone();
     let stop = CancellationToken::new();
     let background = {
         let sessions = sessions.clone();
@@ -169,11 +171,9 @@ fn start(
         root,
         runtime,
         environment: environment.clone(),
-        span_store: masters.notebook(),
-        masters,
+        masters: MasterGroup::new(cluster, sessions, &options),
         links,
         door: Default::default(),
-        sessions,
         cache,
         options,
         write_budget,
@@ -182,28 +182,17 @@ fn start(
         limited_uid: Default::default(),
         chunk_bytes,
         seed: environment.random.bits64(),
-        cluster,
         producer: environment.random.bits64(),
         records: AtomicU64::new(1),
         leader_can_inherit: false.into(),
         new_files_in_a_row: AtomicU32::new(0),
         holds: HeldFiles::default(),
         delegations: Default::default(),
-        lock_watch: Arc::default(),
-        files_support: UnsupportedCallMemo::default(),
-        delegations_support: UnsupportedCallMemo::default(),
-        drafts_support: UnsupportedCallMemo::default(),
         spare_drafts: SpareDrafts::default(),
-        groups_support: Arc::default(),
-        draft_groups: Default::default(),
-        publish_groups: Default::default(),
-        change_groups_support: Arc::default(),
-        change_groups: Default::default(),
-        look_groups: Default::default(),
         _stop: stop.clone().drop_guard(),
     };
     let core = Arc::new(core);
-    core.runtime.spawn(hold_open::renew_holds(Arc::downgrade(&core), core.sessions.subscribe()));
+    core.runtime.spawn(hold_open::renew_holds(Arc::downgrade(&core), core.masters.sessions.subscribe()));
     core.runtime.spawn(renewals::renew_entries(Arc::downgrade(&core), due));
     (core, stop)
 }
@@ -217,9 +206,9 @@ impl Core {
 
     /// Closes the session, unless a file is held or locked, or a call is in progress.
     async fn close_session(&self) {
-        if self.holds.ids().is_empty() && !self.sessions.has_locks() {
+        if self.holds.ids().is_empty() && !self.masters.sessions.has_locks() {
             self.delegations.lock().mark_all_lost();
-            self.sessions.close().await;
+            self.masters.sessions.close().await;
         }
     }
 }

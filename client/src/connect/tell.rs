@@ -9,7 +9,8 @@ use gfs_transport::trace::{self, SpanStore};
 use gfs_types::{Error, pb};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::state::core::{Core, unimplemented_to_not_upgraded};
+use crate::state::core::Core;
+use crate::state::master_group::unimplemented_to_not_upgraded;
 
 /// A client waits this long after a report, however much goes wrong.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -45,13 +46,13 @@ pub(crate) fn host_name() -> String {
 impl Core {
     pub(crate) fn door_report(&self) -> Option<pb::DoorReport> {
         let door = self.door.lock().clone()?;
-        let counts = self.span_store.request_counts();
+        let counts = self.masters.span_store.request_counts();
         Some(pb::DoorReport {
             calls: counts.totals.iter().map(|totals| totals.count).sum(),
             errors: counts.totals.iter().map(|totals| totals.errors).sum(),
             recent_errors: counts.recent_errors,
             lost_files: counts.recently_lost_files,
-            session: self.sessions.current().unwrap_or_default().raw(),
+            session: self.masters.sessions.current().unwrap_or_default().raw(),
             ..door
         })
     }
@@ -65,7 +66,8 @@ impl Core {
     /// Sends the untold spans and this report, if there is anything to send. False if that is worth another try.
     #[gfs_transport::boxed]
     pub(crate) async fn tell(&self, door: Option<pb::DoorReport>) -> bool {
-        let request = pb::TellRequest { notes: self.span_store.take_untold(&self.name_in_notes()), door };
+        let request =
+            pb::TellRequest { notes: self.masters.span_store.take_untold(&self.name_in_notes()), door };
         if request == pb::TellRequest::default() {
             return true;
         }
@@ -76,7 +78,7 @@ impl Core {
             let request = request.clone();
             async move { Ok(unimplemented_to_not_upgraded(master.trails().tell(request).await)?) }
         };
-        let told = trace::scope(None, self.masters.call(time_limit.min(self.timeout()), tell)).await;
+        let told = trace::scope(None, self.masters.channel.call(time_limit.min(self.timeout()), tell)).await;
         let told =
             told.inspect_err(|error| tracing::debug!(%error, "can't tell the masters about slow operations"));
         !matches!(told, Err(Error::DeadlineExceeded { .. }))

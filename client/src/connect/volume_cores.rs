@@ -41,17 +41,20 @@ impl Core {
             return Err(Error::NotFound { what: format!("the volume {}, which was removed,", volume.path) });
         }
         let present = self.volume_cores.borrow().get(&group).cloned();
-        present.filter(|core| core.cluster == volume.cluster).map_or_else(|| self.add_core(&volume), Ok)
+        present
+            .filter(|core| core.masters.cluster == volume.cluster)
+            .map_or_else(|| self.add_core(&volume), Ok)
     }
 
     fn add_core(self: &Arc<Self>, volume: &Volume) -> Result<Arc<Self>> {
         // `Gfs::file_by_id` may be called outside of the runtime.
         let _in_runtime = self.runtime.enter();
-        let masters = self.masters.to_volume(volume)?;
+        let masters = self.masters.channel.to_volume(volume)?;
         let mut added = Err(Error::internal("a volume has no connection"));
         self.volume_cores.send_modify(|cores| {
             // Another call may have been faster.
-            let present = cores.get(&volume.group).filter(|core| core.cluster == volume.cluster).cloned();
+            let present =
+                cores.get(&volume.group).filter(|core| core.masters.cluster == volume.cluster).cloned();
             let core = present.unwrap_or_else(|| {
                 let core = start_for_volume(self, volume, &masters);
                 self.runtime.spawn(follow_volume(Arc::downgrade(&core), volume.masters.clone()));
@@ -76,7 +79,7 @@ async fn follow_volume(weak: Weak<Core>, mut addresses: Vec<String>) {
         // The root group's `Core` has one reference. Running calls and open files have the others.
         let is_needed = weak.strong_count() > 1;
         let Some(core) = weak.upgrade() else { return };
-        let is_troubled = is_needed && core.masters.leader().is_none();
+        let is_troubled = is_needed && core.masters.channel.leader().is_none();
         let period = if is_troubled { TROUBLED_PERIOD } else { CALM_PERIOD };
         if core.volumes.take_turn_to_poll(core.now(), period)
             && let Err(error) = core.volumes.refresh(2 * TROUBLED_PERIOD).await
@@ -91,12 +94,12 @@ async fn follow_volume(weak: Weak<Core>, mut addresses: Vec<String>) {
             return;
         }
         if volume.masters != addresses {
-            core.masters.remember_members(&volume.masters);
+            core.masters.channel.remember_members(&volume.masters);
             addresses = volume.masters;
         }
         if is_troubled {
             // Without this, a file that is open but idle would keep the client asking after the volume is back.
-            tokio::time::timeout(TROUBLED_PERIOD / 2, core.masters.discover_leader()).await.ok();
+            tokio::time::timeout(TROUBLED_PERIOD / 2, core.masters.channel.discover_leader()).await.ok();
         }
     }
 }

@@ -74,7 +74,7 @@ impl OpenFile {
         // Boxed to keep the callers' futures small.
         let crossed = tokio::time::timeout(Duration::from_millis(CROSSING_MS_MAX), Box::pin(crossing)).await;
         let mine = RemoveOptions::new().forever().only_if(Condition::is(turn.id));
-        if let Err(error) = self.core.remove(&turn.at, mine).await {
+        if let Err(error) = self.core.masters.remove(&turn.at, mine).await {
             tracing::debug!(path = %turn.at, %error, "can't remove the lock: appends wait until it expires");
         }
         crossed.unwrap_or_else(|_| {
@@ -95,19 +95,19 @@ impl OpenFile {
         let mut backoff = self.core.backoff();
         let mut holder: Option<(EntryId, Moment)> = None;
         loop {
-            let taken = match self.core.make_entry(at.clone(), New::file()).await {
+            let taken = match self.core.masters.make_entry(at.clone(), New::file()).await {
                 Ok(made) => return Ok(BorderLock { at, id: made.id }),
                 Err(taken @ Error::AlreadyExists { .. }) => taken,
                 Err(error) => return Err(error),
             };
             let now = self.core.now();
-            match self.core.attributes(&at).await {
+            match self.core.masters.attributes(&at).await {
                 Ok(other) => {
                     let since = holder.filter(|(id, _)| *id == other.id).map_or(now, |(_, since)| since);
                     holder = Some((other.id, since));
                     if now.since(since) >= BORDER_LOCK_LIFE {
                         let old = RemoveOptions::new().forever().only_if(Condition::is(other.id));
-                        match self.core.remove(&at, old).await {
+                        match self.core.masters.remove(&at, old).await {
                             Ok(()) | Err(Error::NotFound { .. } | Error::Changed { .. }) => continue,
                             Err(error) => return Err(error),
                         }

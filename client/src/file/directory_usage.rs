@@ -13,6 +13,7 @@ use gfs_types::{Error, Result, pb};
 
 use crate::namespace::search::Search;
 use crate::state::core::Core;
+use crate::state::master_group::MasterGroup;
 use crate::values::address::At;
 use crate::values::attributes::Kind;
 use crate::values::coding::Coding;
@@ -78,59 +79,10 @@ pub(crate) struct GroupUsage {
 /// How many files are asked for their lengths at the same time.
 const LENGTHS_AT_A_TIME: usize = 16;
 
-impl Core {
-    /// Counts the files, directories and bytes below a directory. Cheap, because the masters keep these totals.
-    /// Only while they lack them, during an upgrade, does the client walk the tree.
-    pub(crate) async fn usage(self: &Arc<Self>, at: impl Into<At>) -> Result<Usage> {
-        Ok(self.group_usage(&at.into(), false).await?.usage)
-    }
-
-    /// Without `knows_volumes`, the masters refuse a directory above a volume.
-    pub(crate) async fn group_usage(self: &Arc<Self>, at: &At, knows_volumes: bool) -> Result<GroupUsage> {
-        let mut stored = self.stored_usage(at, knows_volumes).await?;
-        if !stored.usage.complete {
-            stored.usage = self.count_usage_by_walking(at, stored.usage).await?;
-        }
-        Ok(stored)
-    }
-
-    /// Walks the tree to count what is below a directory, for masters that have no complete totals yet.
-    async fn count_usage_by_walking(self: &Arc<Self>, at: &At, limits: Usage) -> Result<Usage> {
-        let top = self.attributes(at).await?;
-        let mut usage = Usage { files: 0, directories: 0, bytes: 0, complete: true, ..limits };
-        let entries = if top.kind == Kind::Directory {
-            // The search also returns the directory itself.
-            let below = self.find(&top, Search::new()).try_filter(|found| ready(found.path != "/"));
-            below.map_ok(|found| found.attributes).boxed()
-        } else {
-            stream::iter([Ok(top)]).boxed()
-        };
-        let measured = entries.map_ok(|entry| async move {
-            let length = match (entry.kind, entry.length) {
-                (Kind::File, None) => self.file_from_attributes(&entry)?.len().await,
-                (Kind::File, Some(length)) => Ok(length),
-                _ => Ok(0),
-            };
-            Ok((entry.kind, length))
-        });
-        let mut measured = measured.try_buffered(LENGTHS_AT_A_TIME);
-        while let Some((kind, length)) = measured.try_next().await? {
-            match length {
-                _ if kind == Kind::Directory => usage.directories += 1,
-                // The file was deleted meanwhile.
-                Err(Error::NotFound { .. }) => {}
-                length => {
-                    usage.files += 1;
-                    usage.bytes = usage.bytes.saturating_add(length?);
-                }
-            }
-        }
-        Ok(usage)
-    }
-
+impl MasterGroup {
     #[gfs_transport::boxed]
     async fn stored_usage(&self, at: &At, knows_volumes: bool) -> Result<GroupUsage> {
-        let freshness = self.freshness(self.options.max_staleness);
+        let freshness = self.freshness(self.max_staleness());
         let at = Some(at.to_request_address(true)?);
         let request = pb::UsageRequest { at, freshness: Some(freshness), knows_volumes };
         let ask = |mut files: Files| {
@@ -162,5 +114,56 @@ impl Core {
             coding: reply.coding.map(Coding::parse),
         };
         Ok(GroupUsage { usage, volumes: reply.volumes.into_iter().filter_map(Group::from_number).collect() })
+    }
+}
+
+impl Core {
+    /// Counts the files, directories and bytes below a directory. Cheap, because the masters keep these totals.
+    /// Only while they lack them, during an upgrade, does the client walk the tree.
+    pub(crate) async fn usage(self: &Arc<Self>, at: impl Into<At>) -> Result<Usage> {
+        Ok(self.group_usage(&at.into(), false).await?.usage)
+    }
+
+    /// Without `knows_volumes`, the masters refuse a directory above a volume.
+    pub(crate) async fn group_usage(self: &Arc<Self>, at: &At, knows_volumes: bool) -> Result<GroupUsage> {
+        let mut stored = self.masters.stored_usage(at, knows_volumes).await?;
+        if !stored.usage.complete {
+            stored.usage = self.count_usage_by_walking(at, stored.usage).await?;
+        }
+        Ok(stored)
+    }
+
+    /// Walks the tree to count what is below a directory, for masters that have no complete totals yet.
+    async fn count_usage_by_walking(self: &Arc<Self>, at: &At, limits: Usage) -> Result<Usage> {
+        let top = self.masters.attributes(at).await?;
+        let mut usage = Usage { files: 0, directories: 0, bytes: 0, complete: true, ..limits };
+        let entries = if top.kind == Kind::Directory {
+            // The search also returns the directory itself.
+            let below = self.find(&top, Search::new()).try_filter(|found| ready(found.path != "/"));
+            below.map_ok(|found| found.attributes).boxed()
+        } else {
+            stream::iter([Ok(top)]).boxed()
+        };
+        let measured = entries.map_ok(|entry| async move {
+            let length = match (entry.kind, entry.length) {
+                (Kind::File, None) => self.file_from_attributes(&entry)?.len().await,
+                (Kind::File, Some(length)) => Ok(length),
+                _ => Ok(0),
+            };
+            Ok((entry.kind, length))
+        });
+        let mut measured = measured.try_buffered(LENGTHS_AT_A_TIME);
+        while let Some((kind, length)) = measured.try_next().await? {
+            match length {
+                _ if kind == Kind::Directory => usage.directories += 1,
+                // The file was deleted meanwhile.
+                Err(Error::NotFound { .. }) => {}
+                length => {
+                    usage.files += 1;
+                    usage.bytes = usage.bytes.saturating_add(length?);
+                }
+            }
+        }
+        Ok(usage)
     }
 }

@@ -92,8 +92,9 @@ async fn request_hold(core: &Core, id: EntryId) -> Result<()> {
             session.store(request.map_or(0, |request| request.client), Ordering::Relaxed);
             async move { files.hold(pb::HoldRequest { request, file: id.raw() }).await }
         };
-        core.attributes_from_reply(core.change_via_files_service(core.timeout(), call).await?)?;
-        if core.sessions.is_current(session.into_inner()) {
+        core.masters
+            .attributes_from_reply(core.masters.change_via_files_service(core.timeout(), call).await?)?;
+        if core.masters.sessions.is_current(session.into_inner()) {
             return Ok(());
         }
     }
@@ -111,8 +112,8 @@ async fn request_release(core: &Arc<Core>, id: EntryId) -> Result<()> {
     let call = |mut files: Files, request| async move {
         files.release(pb::HoldRequest { request, file: id.raw() }).await
     };
-    let reply = core.change_via_files_service(core.timeout(), call).await?;
-    core.observe_rev(reply.rev);
+    let reply = core.masters.change_via_files_service(core.timeout(), call).await?;
+    core.masters.observe_rev(reply.rev);
     Ok(())
 }
 

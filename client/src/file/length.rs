@@ -12,6 +12,7 @@ use crate::chunk::read_failover::{AcknowledgedBytes, Piece, PieceReply, read_pie
 use crate::file::open_file::OpenFile;
 use crate::state::core::Core;
 use crate::state::file_state::{FileEnd, FileState, WrittenChunk};
+use crate::state::master_group::capabilities::Capability;
 use crate::values::attributes::Attributes;
 
 /// How long a writer waits for the masters to store the file's length. If they don't answer, they learn the
@@ -34,12 +35,12 @@ impl Core {
     async fn maybe_ask_masters_for_length(&self, file: &FileState) -> Result<LengthAtMasters> {
         let last = ChunkIndex::from_raw(file.chunk_count().saturating_sub(1));
         let may_be_old = !self.options.max_staleness.is_zero();
-        let is_older = self.files_support.is_missing(self.now());
+        let is_older = self.masters.lacks(Capability::Files);
         if may_be_old || is_older || self.cache.lease(file.id, last, self.now()).is_some() {
             return Ok(LengthAtMasters::Unknown);
         }
         let at = pb::Address { base: file.id.raw(), path: "/".to_owned(), follow: false };
-        let looked = match self.look_up_address(at, 1, Duration::ZERO).await {
+        let looked = match self.masters.look_up_address(at, 1, Duration::ZERO).await {
             Err(Error::NotUpgraded { .. }) => return Ok(LengthAtMasters::Unknown),
             looked => looked?,
         };
@@ -64,7 +65,7 @@ async fn exact_length(core: &Core, file: &FileState) -> Result<u64> {
         Err(denied @ Error::Denied { .. }) => {
             let at = pb::Address { base: file.id.raw(), path: "/".to_owned(), follow: false };
             let request = pb::LookRequest { at: Some(at), exact: true, ..pb::LookRequest::default() };
-            let looked = core.send_look_request(request, Duration::ZERO).await?;
+            let looked = core.masters.send_look_request(request, Duration::ZERO).await?;
             core.remember_lookup(file, &looked);
             Ok(looked.attributes.length.ok_or(denied)?.max(file.known_end().length))
         }
@@ -211,7 +212,7 @@ impl OpenFile {
     }
 
     async fn report_length_within(&self, timeout: Duration, writing: Writing) -> Result<Option<Attributes>> {
-        if self.core.files_support.is_missing(self.core.now()) {
+        if self.core.masters.lacks(Capability::Files) {
             return Ok(None);
         }
         // Copy the unreported writes, and clear them only after the report: this call may be cancelled.
@@ -249,6 +250,8 @@ impl OpenFile {
             files.settle(pb::SettleRequest { request: id, ..request }).await
         };
         let timeout = timeout.min(self.core.timeout());
-        self.core.attributes_from_reply(self.core.change_via_files_service(timeout, call).await?)
+        self.core
+            .masters
+            .attributes_from_reply(self.core.masters.change_via_files_service(timeout, call).await?)
     }
 }

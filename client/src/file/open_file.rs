@@ -101,7 +101,7 @@ impl OpenFile {
     pub(crate) async fn attributes(&self) -> Result<Attributes> {
         let at = At::from(self.id());
         let max_staleness = self.core.options.max_staleness;
-        let looked = self.core.look_up(&at, OPEN_CHUNKS, max_staleness).await?;
+        let looked = self.core.masters.look_up(&at, OPEN_CHUNKS, max_staleness).await?;
         self.core.remember_lookup(&self.state, &looked);
         Ok(looked.attributes)
     }
@@ -120,7 +120,7 @@ impl OpenFile {
 impl Core {
     /// Makes an empty file and opens it. With `replication` 0 the masters choose the number of replicas.
     pub(crate) async fn create_file(self: &Arc<Self>, path: &str, replication: u32) -> Result<OpenFile> {
-        OpenFile::new(self, &self.create_entry(path, replication).await?, path)
+        OpenFile::new(self, &self.masters.create_entry(path, replication).await?, path)
     }
 
     /// Opens a file, and returns its attributes too. This takes one request to a master, which also returns
@@ -128,7 +128,7 @@ impl Core {
     pub(crate) async fn open_at(self: &Arc<Self>, at: impl Into<At>) -> Result<(OpenFile, Attributes)> {
         let at = at.into();
         let max_staleness = self.options.max_staleness;
-        let looked = self.look_up(&at, OPEN_CHUNKS, max_staleness).await?;
+        let looked = self.masters.look_up(&at, OPEN_CHUNKS, max_staleness).await?;
         let file = OpenFile::from_lookup(self, &looked, &at.to_string())?;
         Ok((file, looked.attributes))
     }
@@ -138,9 +138,9 @@ impl Core {
         let address = Some(at.to_request_address(true)?);
         let request =
             pb::LookRequest { at: address, chunks: OPEN_CHUNKS, exact: true, ..pb::LookRequest::default() };
-        let looked = match self.send_look_request(request, Duration::ZERO).await {
+        let looked = match self.masters.send_look_request(request, Duration::ZERO).await {
             Err(refused @ Error::NotUpgraded { .. }) => {
-                self.look_up_on_old_masters(at, Duration::ZERO, refused).await?
+                self.masters.look_up_on_old_masters(at, Duration::ZERO, refused).await?
             }
             looked => looked?,
         };
@@ -153,7 +153,7 @@ impl Core {
         extended: &[&str],
     ) -> Result<(OpenFile, Attributes)> {
         let at = at.into();
-        let looked = self.look_up_with_extended(&at, OPEN_CHUNKS, extended).await?;
+        let looked = self.masters.look_up_with_extended(&at, OPEN_CHUNKS, extended).await?;
         let file = OpenFile::from_lookup(self, &looked, &at.to_string())?;
         Ok((file, looked.attributes))
     }

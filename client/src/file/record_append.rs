@@ -68,7 +68,7 @@ impl OpenFile {
     /// Appends a record together with others, if others wait.
     async fn append_in_group(&self, record: &Bytes) -> Grouped<u64> {
         // A group goes on if one caller gives up, so it could write after that caller has released its lock.
-        if record.len() > INLINE_BYTES_MAX as usize || self.core.sessions.has_locks() {
+        if record.len() > INLINE_BYTES_MAX as usize || self.core.masters.sessions.has_locks() {
             return Grouped::Alone(None);
         }
         let file = self.clone();
@@ -87,7 +87,7 @@ impl OpenFile {
             answer_callers(callers, appended).await;
             groups.end_turn_after_expected_calls(turn).await;
         };
-        trace::with_timing(|timing| timing.begin_trail(&self.core.span_store));
+        trace::with_timing(|timing| timing.begin_trail(&self.core.masters.span_store));
         let joined = self.state.append_groups.join_up_to(self.joined_bytes_max(), record, record.len(), send);
         joined.outcome_of_change().await
     }
@@ -98,7 +98,7 @@ impl OpenFile {
         let length = u64::from(u32::try_from(record.len()).unwrap_or(u32::MAX));
         let payload = Payload::new(0, record);
         let durability = self.core.options.durability;
-        let request = self.core.sessions.begin_data_request().await?;
+        let request = self.core.masters.sessions.begin_data_request().await?;
         let mut index = self.chunk_to_try_first().await?;
         let mut cuts = 0;
         loop {
@@ -207,7 +207,7 @@ impl OpenFile {
         loop {
             // Stop if the session may have expired: chunkservers then forget its request ids, and could wrongly
             // answer "not written".
-            self.core.sessions.check_open(request.client)?;
+            self.core.masters.sessions.check_open(request.client)?;
             let timeout = backoff.remaining();
             let lease = match &failed {
                 None => self.core.lease_or_add_new_chunk(&self.state, index, timeout).await,

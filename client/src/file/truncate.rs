@@ -39,9 +39,9 @@ impl OpenFile {
         let call = |mut files: Files, request| async move {
             files.truncate(pb::TruncateRequest { request, file, length }).await
         };
-        let reply = self.core.change_via_files_service(self.core.timeout(), call).await?;
+        let reply = self.core.masters.change_via_files_service(self.core.timeout(), call).await?;
         let rev = reply.rev;
-        let attributes = self.core.attributes_from_reply(reply)?;
+        let attributes = self.core.masters.attributes_from_reply(reply)?;
         self.core.cache.purge(self.id());
         self.state.forget_end();
         self.state.update_chunk_count(attributes.chunk_count, rev);

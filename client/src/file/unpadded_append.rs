@@ -21,8 +21,8 @@ use crate::file::open_file::OpenFile;
 use crate::file::read::UNIT_BYTES;
 use crate::file::record_append::AppendOutcome;
 use crate::file::write::sync_chunk;
-use crate::state::core::unimplemented_to_not_upgraded;
 use crate::state::file_state::FileEnd;
+use crate::state::master_group::unimplemented_to_not_upgraded;
 use crate::state::session::DataRequestIdGuard;
 use gfs_transport::leader::Master;
 
@@ -129,7 +129,7 @@ impl OpenFile {
     #[gfs_transport::boxed]
     pub(crate) async fn resume_append(&self, data: Bytes, attempt: AppendAttempt) -> Result<u64> {
         let request = RequestId { client: ClientId::from_raw(attempt.session), sequence: attempt.sequence };
-        let request = Some(self.core.sessions.inherit_data_request(request).await?);
+        let request = Some(self.core.masters.sessions.inherit_data_request(request).await?);
         let tried = Some(ChunkIndex::from_raw(attempt.chunk));
         self.try_append(&mut Appending { data, request, tried, written_under_lock: None }).await
     }
@@ -219,12 +219,12 @@ impl OpenFile {
     async fn reuse_or_begin_request(&self, append: &mut Appending) -> Result<Arc<DataRequestIdGuard>> {
         if let Some(request) = &append.request {
             // Chunkservers forget the request ids of an expired session: a repeat could append the data twice.
-            let open = self.core.sessions.check_open(request.id().client);
+            let open = self.core.masters.sessions.check_open(request.id().client);
             if open.is_ok() || append.tried.is_some() {
                 return open.map(|()| request.clone());
             }
         }
-        let request = self.core.sessions.begin_data_request().await?;
+        let request = self.core.masters.sessions.begin_data_request().await?;
         append.request = Some(request.clone());
         Ok(request)
     }
@@ -307,10 +307,10 @@ impl OpenFile {
             let message = pb::AppendAcrossRequest { request: Some(request), ..message.clone() };
             async move { unimplemented_to_not_upgraded(master.files().append_across(message).await) }
         };
-        self.core.sessions.mark_for_write()?;
+        self.core.masters.sessions.mark_for_write()?;
         // Set before the attempt, because the caller may drop this call and repeat it.
         let tried_before = append.tried.replace(index);
-        let crossed = self.core.sessions.change_once(self.core.timeout(), call).await;
+        let crossed = self.core.masters.sessions.change_once(self.core.timeout(), call).await;
         if matches!(crossed, Err(Error::NotUpgraded { .. })) {
             append.tried = tried_before;
         }
@@ -321,7 +321,7 @@ impl OpenFile {
         };
         let rev = reply.rev;
         self.state.forget_end();
-        self.state.update_chunk_count(self.core.attributes_from_reply(reply)?.chunk_count, rev);
+        self.state.update_chunk_count(self.core.masters.attributes_from_reply(reply)?.chunk_count, rev);
         let length = offset + append.data.len() as u64;
         self.state.update_end(FileEnd {
             length,

@@ -57,7 +57,7 @@ impl OpenFile {
     }
 
     pub(super) async fn new_write(&self, payload: Payload) -> Result<PendingMutation> {
-        let request = self.core.sessions.begin_data_request().await?;
+        let request = self.core.masters.sessions.begin_data_request().await?;
         Ok(PendingMutation::new(request, MutationKind::Write, payload, self.core.options.durability.into()))
     }
 
@@ -632,7 +632,7 @@ impl SharedStream {
             Durability::Synced => pb::Durability::Deferred,
         };
         let end = job.within + payload.length();
-        let request = self.core.sessions.begin_data_request().await?;
+        let request = self.core.masters.sessions.begin_data_request().await?;
         let mut unit = PendingMutation::new(request, MutationKind::Write, payload, durability);
         (unit.pushed, unit.waited) = (pushed, waited);
         let reply = queue.commit(&self.core, &self.file, unit).await?;
@@ -649,7 +649,7 @@ impl SharedStream {
 }
 
 pub(super) async fn sync_chunk(core: &Core, file: &FileState, queue: &mut UnsyncedMutations) -> Result<()> {
-    let request = core.sessions.begin_data_request().await?;
+    let request = core.masters.sessions.begin_data_request().await?;
     let unit = PendingMutation::new(request, MutationKind::Sync, Payload::default(), pb::Durability::Synced);
     queue.commit(core, file, unit).await.map(drop)
 }

@@ -46,7 +46,7 @@ async fn run_admin_change<T>(path: &str, call: impl Future<Output = Result<T, Ca
     run_change(path, async { call.await.inspect_err(|_| mark_in_doubt()) }).await
 }
 
-/// Methods that call the method of `Scope` with the same name, or after `@root` that of the root group's `Core`.
+/// Methods that call the method of `Scope` with the same name, or after `@root` that of the root group's `MasterGroup`.
 macro_rules! calls {
     ($wrapper:ident: $($(#[$doc:meta])* $(@$root:ident)? $name:ident($($argument:ident: $type:ty),*) -> $output:ty, fails $errors:literal;)*) => {$(
         $(#[$doc])*
@@ -54,7 +54,7 @@ macro_rules! calls {
         /// # Errors
         #[doc = $errors]
         pub async fn $name(&self, $($argument: $type),*) -> Result<$output> {
-            $wrapper("", self.scope$(.$root)?.$name($($argument),*)).await
+            $wrapper("", self.scope$(.$root.masters)?.$name($($argument),*)).await
         }
     )*};
 }

@@ -51,7 +51,7 @@ impl Door {
             ..Default::default()
         };
         *fs.core().door.lock() = Some(report);
-        fs.core().span_store.announce_news();
+        fs.core().masters.span_store.announce_news();
         Self(fs.clone())
     }
 
@@ -69,7 +69,7 @@ impl Door {
 
     /// Begins a request of this kind, with a new trace.
     pub fn begin_request(&self, request: &'static str) -> Timing {
-        Timing::of_request(&self.0.core().span_store, request)
+        Timing::of_request(&self.0.core().masters.span_store, request)
     }
 
     /// Puts the drives of `gfs single` that don't work into the reports, until the sender is dropped.
@@ -78,18 +78,18 @@ impl Door {
         while problems.changed().await.is_ok() {
             let core = self.0.core();
             core.door.lock().iter_mut().for_each(|report| report.drives.clone_from(&problems.borrow()));
-            core.span_store.announce_news();
+            core.masters.span_store.announce_news();
         }
     }
 
     /// Counts a file whose writes were lost.
     pub fn count_lost_file(&self) {
-        self.0.core().span_store.count_lost_file();
+        self.0.core().masters.span_store.count_lost_file();
     }
 
     /// The requests since the start.
     pub fn counts(&self) -> RequestCounts {
-        self.0.core().span_store.request_counts()
+        self.0.core().masters.span_store.request_counts()
     }
 
     /// The reads from chunkservers since the start.
@@ -100,7 +100,11 @@ impl Door {
     /// The spans of the slowest and the failed requests within this time.
     pub fn worst(&self, age: Duration) -> Vec<TrailNote> {
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        self.0.core().span_store.find(&pb::CallsRequest { age_ms, ..Default::default() }, &self.name())
+        self.0
+            .core()
+            .masters
+            .span_store
+            .find(&pb::CallsRequest { age_ms, ..Default::default() }, &self.name())
     }
 
     /// Sends the last report. Waits at most a second for the masters.

@@ -180,7 +180,7 @@ impl Gfs {
     }
     /// The id of the cluster.
     pub fn cluster_id(&self) -> ClusterId {
-        self.core().cluster
+        self.core().masters.cluster
     }
     /// The size of the cluster's chunks.
     pub fn chunk_bytes(&self) -> ChunkBytes {
@@ -195,7 +195,7 @@ impl Gfs {
     /// # Errors
     /// [`PermissionDenied`](ErrorKind::PermissionDenied) if the token is no longer valid.
     pub async fn identity(&self) -> Result<Identity> {
-        run_read("", self.core().identity()).await
+        run_read("", self.core().masters.identity()).await
     }
     /// The calls for operators: servers, repairs, backups.
     pub fn admin(&self) -> Admin {

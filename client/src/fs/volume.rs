@@ -37,7 +37,7 @@ impl Gfs {
     /// [`Unavailable`](super::ErrorKind::Unavailable).
     pub async fn volumes(&self) -> Result<Vec<Volume>> {
         let core = self.core();
-        if core.volumes.is_used() || core.masters.has_volumes() {
+        if core.volumes.is_used() || core.masters.channel.has_volumes() {
             run_read("", core.refresh_volumes()).await?;
         }
         Ok(self.known_volumes())
@@ -55,7 +55,7 @@ impl Gfs {
     /// [`Unavailable`](super::ErrorKind::Unavailable) if that group does not answer.
     #[doc(hidden)]
     pub async fn own_disk_free(&self, id: EntryId) -> Result<Vec<crate::ServerStatus>> {
-        run_read("", async { self.core().core_of(self.group_of(id)).await?.disk_free().await }).await
+        run_read("", async { self.core().core_of(self.group_of(id)).await?.masters.disk_free().await }).await
     }
 
     /// The volumes that this connection has heard of, without a message. They include the volume of each entry that it has

@@ -54,7 +54,7 @@ impl Client {
     /// The cluster's id.
     #[deprecated(note = "use `Gfs::cluster_id`")]
     pub fn cluster(&self) -> ClusterId {
-        self.core.cluster
+        self.core.masters.cluster
     }
     /// The chunk size of the cluster.
     #[deprecated(note = "use `Gfs::chunk_bytes`")]
@@ -64,12 +64,12 @@ impl Client {
     /// Creates a directory in an existing one.
     #[deprecated(note = "use `Gfs::create_dir`")]
     pub async fn mkdir(&self, path: &str) -> Result<Entry> {
-        self.core.make_directory(path, false).await
+        self.core.masters.make_directory(path, false).await
     }
     /// Creates a directory and its missing parents. If the directory exists already, that is no error.
     #[deprecated(note = "use `Gfs::create_dir(..).parents()`")]
     pub async fn mkdir_all(&self, path: &str) -> Result<Entry> {
-        self.core.make_directory(path, true).await
+        self.core.masters.make_directory(path, true).await
     }
     /// Creates an empty file with a replication goal (0 = the cluster's default).
     #[deprecated(note = "use `Gfs::create`")]
@@ -79,13 +79,13 @@ impl Client {
     /// Deletes a file or an empty directory. The entry can be restored until it expires in the trash.
     #[deprecated(note = "use `Gfs::remove`")]
     pub async fn delete(&self, path: &str) -> Result<()> {
-        self.core.delete_entry(path, false, self.core.timeout()).await
+        self.core.masters.delete_entry(path, false, self.core.timeout()).await
     }
     /// Deletes a file or a whole directory tree at once. The entry can be restored until it expires in the
     /// trash.
     #[deprecated(note = "use `Gfs::remove(..).recursive()`")]
     pub async fn delete_tree(&self, path: &str) -> Result<()> {
-        self.core.delete_entry(path, true, self.core.timeout()).await
+        self.core.masters.delete_entry(path, true, self.core.timeout()).await
     }
     /// Copies a file or a tree at once: source and copy share all chunks until one of them is written (GFS
     /// §3.4). Clients can go on changing the source. The copy contains everything
@@ -93,7 +93,7 @@ impl Client {
     /// exist.
     #[deprecated(note = "use `Gfs::copy`")]
     pub async fn snapshot(&self, source: &str, target: &str) -> Result<Entry> {
-        self.core.snapshot(source, target, &|_| {}).await
+        self.core.masters.snapshot(source, target, &|_| {}).await
     }
     /// Like [`Client::snapshot`]. While a large snapshot is made, calls `progress` with the number of names and
     /// chunks that are copied.
@@ -104,23 +104,23 @@ impl Client {
         target: &str,
         progress: &(dyn Fn(u64) + Send + Sync),
     ) -> Result<Entry> {
-        self.core.snapshot(source, target, progress).await
+        self.core.masters.snapshot(source, target, progress).await
     }
     /// Renames a file or directory; `target` must not exist.
     #[deprecated(note = "use `Gfs::rename`")]
     pub async fn rename(&self, source: &str, target: &str) -> Result<()> {
-        self.core.rename_entry(source, target, false).await
+        self.core.masters.rename_entry(source, target, false).await
     }
     /// Renames a file; an existing file at `target` goes to the trash in the same step.
     #[deprecated(note = "use `Gfs::rename(..).replace()`")]
     pub async fn replace(&self, source: &str, target: &str) -> Result<()> {
-        self.core.rename_entry(source, target, true).await
+        self.core.masters.rename_entry(source, target, true).await
     }
     /// The file or directory at a path.
     #[deprecated(note = "use `Gfs::attributes`")]
     pub async fn stat(&self, path: &str) -> Result<Entry> {
         let path = parse_path(path)?.to_string();
-        Ok(self.core.stat_entry(path, 0, self.core.options.max_staleness).await?.0)
+        Ok(self.core.masters.stat_entry(path, 0, self.core.options.max_staleness).await?.0)
     }
     /// Whether a path exists.
     #[deprecated(note = "use `Gfs::exists`")]
@@ -135,7 +135,7 @@ impl Client {
     #[deprecated(note = "use `Gfs::list`")]
     pub fn list(&self, path: &str) -> BoxStream<'static, Result<Entry>> {
         self.core.stream_pages(parse_path(path), String::new(), |core, path, after| async move {
-            core.list_page(&path, &after).await
+            core.masters.list_page(&path, &after).await
         })
     }
     /// Opens a file.
@@ -156,13 +156,13 @@ impl Client {
     /// The attributes of a file, directory or link.
     #[deprecated(note = "use `Gfs::attributes`")]
     pub async fn attributes(&self, at: impl Into<At>) -> Result<Attributes> {
-        self.core.attributes(at).await
+        self.core.masters.attributes(at).await
     }
     /// The attributes of an entry together with up to four of its extended attributes. This takes one request
     /// to a master.
     #[deprecated(note = "use `Gfs::attributes_with_extended`")]
     pub async fn attributes_with(&self, at: impl Into<At>, extended: &[&str]) -> Result<Attributes> {
-        self.core.attributes_with_extended(at, extended).await
+        self.core.masters.attributes_with_extended(at, extended).await
     }
     /// The entries of a directory with their attributes, sorted by name and fetched page by page.
     #[deprecated(note = "use `Gfs::list`")]
@@ -181,17 +181,17 @@ impl Client {
     /// Makes a file, directory, symbolic link, FIFO, socket or device.
     #[deprecated(note = "use `Gfs::make`")]
     pub async fn make(&self, at: impl Into<At>, new: New) -> Result<Attributes> {
-        self.core.make_entry(at.into(), new).await
+        self.core.masters.make_entry(at.into(), new).await
     }
     /// Gives a file another name (a hard link). The new name must be free.
     #[deprecated(note = "use `Gfs::hard_link`")]
     pub async fn link(&self, file: impl Into<At>, name: impl Into<At>) -> Result<Attributes> {
-        self.core.hard_link(file.into(), name.into()).await
+        self.core.masters.hard_link(file.into(), name.into()).await
     }
     /// Deletes a name. When the last name of a file is deleted, the file goes to the trash.
     #[deprecated(note = "use `Gfs::remove`")]
     pub async fn remove(&self, at: impl Into<At>, options: RemoveOptions) -> Result<()> {
-        self.core.remove(at, options).await
+        self.core.masters.remove(at, options).await
     }
     /// Moves a file, directory or link, and returns its new attributes.
     #[deprecated(note = "use `Gfs::rename`")]
@@ -201,12 +201,12 @@ impl Client {
         target: impl Into<At>,
         options: MoveOptions,
     ) -> Result<Attributes> {
-        self.core.move_to(source, target, options).await
+        self.core.masters.move_to(source, target, options).await
     }
     /// Changes attributes.
     #[deprecated(note = "use `Gfs::change`")]
     pub async fn change(&self, at: impl Into<At>, changes: &Changes) -> Result<Attributes> {
-        self.core.change_attributes(at.into(), changes, None).await
+        self.core.masters.change_attributes(at.into(), changes, None).await
     }
     /// Changes attributes if the entry meets a condition.
     #[deprecated(note = "use `Gfs::change(..).if_unchanged(..)`")]
@@ -216,7 +216,7 @@ impl Client {
         changes: &Changes,
         condition: Condition,
     ) -> Result<Attributes> {
-        self.core.change_attributes(at.into(), changes, Some(condition)).await
+        self.core.masters.change_attributes(at.into(), changes, Some(condition)).await
     }
     /// Opens a file, and returns its attributes too. This takes one request to a master, which also returns
     /// the locations of the first chunks.
@@ -249,12 +249,12 @@ impl Client {
     /// All extended attributes of an entry.
     #[deprecated(note = "use `Gfs::extended`")]
     pub async fn extended(&self, at: impl Into<At>) -> Result<BTreeMap<String, Bytes>> {
-        self.core.extended_attributes(at).await
+        self.core.masters.extended_attributes(at).await
     }
     /// The value of one extended attribute; `None` if the entry does not have it.
     #[deprecated(note = "use `Gfs::extended_value`")]
     pub async fn extended_value(&self, at: impl Into<At>, name: &str) -> Result<Option<Bytes>> {
-        self.core.extended_value(at, name).await
+        self.core.masters.extended_value(at, name).await
     }
     /// Sets an extended attribute.
     #[deprecated(note = "use `Gfs::set_extended`")]
@@ -265,12 +265,12 @@ impl Client {
         value: impl Into<Bytes>,
         replace: Replace,
     ) -> Result<Attributes> {
-        self.core.set_extended(at, name, value, replace).await
+        self.core.masters.set_extended(at, name, value, replace).await
     }
     /// Removes an extended attribute.
     #[deprecated(note = "use `Gfs::remove_extended`")]
     pub async fn remove_extended(&self, at: impl Into<At>, name: &str) -> Result<Attributes> {
-        self.core.remove_extended(at, name).await
+        self.core.masters.remove_extended(at, name).await
     }
     /// The number of files and directories below a directory, and their bytes. The call is cheap, because the
     /// masters keep these totals up to date. Only during an upgrade of the masters are the entries counted one by
@@ -306,17 +306,17 @@ impl Client {
     /// Restores the entry that was deleted last at this path.
     #[deprecated(note = "use `Gfs::restore`")]
     pub async fn undelete(&self, path: &str) -> Result<Entry> {
-        self.core.undelete_entry(self.core.last_trashed_id(path).await?, path).await
+        self.core.masters.undelete_entry(self.core.last_trashed_id(path).await?, path).await
     }
     /// Restores a deleted file or directory, with everything in it, to a path that does not exist.
     #[deprecated(note = "use `Gfs::restore(..).id(..)`")]
     pub async fn undelete_entry(&self, id: EntryId, target: &str) -> Result<Entry> {
-        self.core.undelete_entry(id, target).await
+        self.core.masters.undelete_entry(id, target).await
     }
     /// Deletes an entry from the trash. The entry can't be restored any more, and its space is freed soon.
     #[deprecated(note = "use `Gfs::remove_from_trash`")]
     pub async fn expedite(&self, id: EntryId) -> Result<()> {
-        self.core.remove_from_trash(id, self.core.timeout()).await
+        self.core.masters.remove_from_trash(id, self.core.timeout()).await
     }
     /// Stores all bytes of `source` in the file `target`, and returns their number. `target` is never incomplete.
     #[deprecated(note = "use `Gfs::upload`")]
@@ -342,7 +342,9 @@ impl Client {
         let target = target.into().itself();
         match self.core.store_file(source, &target, &options, progress).await? {
             (_, Some(stored)) => Ok(stored),
-            (bytes, None) => Ok(Attributes { length: Some(bytes), ..self.core.attributes(target).await? }),
+            (bytes, None) => {
+                Ok(Attributes { length: Some(bytes), ..self.core.masters.attributes(target).await? })
+            }
         }
     }
     /// Writes the file at `source` into `sink`, with several reads in flight and bounded memory; returns the

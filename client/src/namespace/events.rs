@@ -4,10 +4,10 @@ use gfs_transport::leader::Master;
 use gfs_transport::trace;
 use gfs_types::{Result, pb};
 
-use crate::state::core::Core;
+use crate::state::master_group::MasterGroup;
 use crate::values::address::At;
 
-impl Core {
+impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn watch_directory(&self, at: &At) -> Result<pb::WatchDirectoryReply> {
         let request = &pb::WatchDirectoryRequest { at: Some(at.to_request_address(true)?) };

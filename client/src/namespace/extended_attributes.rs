@@ -6,7 +6,7 @@ use bytes::Bytes;
 use gfs_transport::leader::Files;
 use gfs_types::{Result, pb};
 
-use crate::state::core::Core;
+use crate::state::master_group::MasterGroup;
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
 
@@ -23,7 +23,7 @@ pub enum Replace {
     Always,
 }
 
-impl Core {
+impl MasterGroup {
     pub(crate) async fn extended_attributes(&self, at: impl Into<At>) -> Result<BTreeMap<String, Bytes>> {
         self.list_extended(&at.into(), "").await
     }
@@ -36,7 +36,7 @@ impl Core {
     }
     #[gfs_transport::boxed]
     async fn list_extended(&self, at: &At, name: &str) -> Result<BTreeMap<String, Bytes>> {
-        let freshness = self.freshness(self.options.max_staleness);
+        let freshness = self.freshness(self.max_staleness());
         let at = Some(at.to_request_address(true)?);
         let name = name.to_owned();
         let request = pb::ListExtendedRequest { at, freshness: Some(freshness), name };

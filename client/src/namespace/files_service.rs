@@ -11,7 +11,9 @@ use gfs_types::versions::VersionId;
 use gfs_types::{Error, Result, pb};
 
 use crate::state::call_batching::Grouped;
-use crate::state::core::{Core, unimplemented_to_not_upgraded};
+use crate::state::core::Core;
+use crate::state::master_group::capabilities::Capability;
+use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
 use crate::state::session::Answer;
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, LookupReply};
@@ -68,7 +70,7 @@ impl Names {
     }
 }
 
-impl Core {
+impl MasterGroup {
     /// Sends a read-only request to the service `Files`.
     pub(crate) async fn query_files_service<T: Send, F: Answer<T>>(
         &self,
@@ -76,15 +78,8 @@ impl Core {
         call: impl Fn(Files) -> F + Send + Sync,
     ) -> Result<T> {
         let ask = |master: Master| call(master.files()).map(unimplemented_to_not_upgraded);
-        self.note_if_masters_lack_files_service(
-            self.ask_master_with_freshness(freshness, self.timeout(), ask).await,
-        )
-    }
-    fn note_if_masters_lack_files_service<T>(&self, answer: Result<T>) -> Result<T> {
-        if matches!(answer, Err(Error::NotUpgraded { .. })) {
-            self.files_support.mark_missing(self.now());
-        }
-        answer
+        let answer = self.ask_master_with_freshness(freshness, self.timeout(), ask).await;
+        answer.inspect_err(|error| self.note_refusal(Capability::Files, error))
     }
 
     /// Makes one change through the service `Files`, exactly once. Each repeat of `call` gets the same request id.
@@ -94,7 +89,8 @@ impl Core {
         call: impl Fn(Files, Option<pb::RequestId>) -> F + Send + Sync,
     ) -> Result<T> {
         let change = |master: Master, id| call(master.files(), Some(id)).map(unimplemented_to_not_upgraded);
-        self.note_if_masters_lack_files_service(self.sessions.change_once(timeout, change).await)
+        let answer = self.sessions.change_once(timeout, change).await;
+        answer.inspect_err(|error| self.note_refusal(Capability::Files, error))
     }
 
     /// The attributes of an entry, with the locations of its first `chunks` chunks.
@@ -137,7 +133,7 @@ impl Core {
     ///
     /// Masters of an older release report only some attributes: see [`Attributes`].
     pub(crate) async fn attributes(&self, at: impl Into<At>) -> Result<Attributes> {
-        let max_staleness = self.options.max_staleness;
+        let max_staleness = self.max_staleness();
         Ok(self.look_up(&at.into(), 0, max_staleness).await?.attributes)
     }
 
@@ -158,7 +154,7 @@ impl Core {
         let extended = extended.iter().map(ToString::to_string).collect();
         let at = Some(at.to_request_address(true)?);
         let request = pb::LookRequest { at, chunks, extended, ..pb::LookRequest::default() };
-        self.send_look_request(request, self.options.max_staleness).await
+        self.send_look_request(request, self.max_staleness()).await
     }
 
     /// Looks up an entry, or the target of a link. Older masters lack the service `Files`, so they are asked
@@ -171,24 +167,13 @@ impl Core {
             looked => looked,
         }
     }
-    /// Some of the entries of a directory with their attributes, sorted by name and fetched page by page.
-    pub(crate) fn list_attributes(
-        self: &Arc<Self>,
-        directory: impl Into<At>,
-        names: Names,
-    ) -> BoxStream<'static, Result<Attributes>> {
-        self.stream_pages(Ok(directory.into()), names.after.clone(), move |core, directory, after| {
-            let names = Names { after, ..names.clone() };
-            async move { core.list_attributes_page(&directory, names).await }
-        })
-    }
     #[gfs_transport::boxed]
     pub(crate) async fn list_attributes_page(
         &self,
         directory: &At,
         names: Names,
     ) -> Result<(Vec<Attributes>, Option<String>)> {
-        let freshness = self.freshness(self.options.max_staleness);
+        let freshness = self.freshness(self.max_staleness());
         let request = pb::BrowseRequest {
             at: Some(directory.to_request_address(true)?),
             after: names.after.clone(),
@@ -375,5 +360,19 @@ impl Core {
             Grouped::Alone(_turn) => self.change_via_files_service(self.timeout(), call).await?,
         };
         changes.check_coding_is_kept(self.attributes_from_reply(reply)?)
+    }
+}
+
+impl Core {
+    /// Some of the entries of a directory with their attributes, sorted by name and fetched page by page.
+    pub(crate) fn list_attributes(
+        self: &Arc<Self>,
+        directory: impl Into<At>,
+        names: Names,
+    ) -> BoxStream<'static, Result<Attributes>> {
+        self.stream_pages(Ok(directory.into()), names.after.clone(), move |core, directory, after| {
+            let names = Names { after, ..names.clone() };
+            async move { core.masters.list_attributes_page(&directory, names).await }
+        })
     }
 }

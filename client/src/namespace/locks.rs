@@ -11,8 +11,8 @@ use gfs_types::locks::{Coverage, LOCK_POLL, LockRange, LockTarget};
 use gfs_types::time::VALIDITY;
 use gfs_types::{Error, Result, pb};
 
-use crate::state::core::{Core, unimplemented_to_not_upgraded};
 use crate::state::lock_watch::LockWatch;
+use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
 use crate::state::session::{CLOSE_TIMEOUT, Sessions};
 
 /// How long one round of watching tries to reach a leader, and the pause after a failure.
@@ -24,7 +24,7 @@ const _: () = assert!(10 * OLD_MARK_LASTS.as_millis() >= 13 * VALIDITY.as_millis
 /// How long a client tries to tell another that a lock is in use. The other gives up by itself.
 const KEEP_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl Core {
+impl MasterGroup {
     /// Asks once for a lock; `request` gets the session and the client's names here. A wait is no slow operation, so it
     /// has no trace.
     #[gfs_transport::boxed]
@@ -62,7 +62,7 @@ impl Core {
         Ok(reply)
     }
 
-    /// Like [`Core::request_lock`], and asks again in a new session if the old one has ended without locks.
+    /// Like [`Self::request_lock`], and asks again in a new session if the old one has ended without locks.
     pub(crate) async fn request_lock_in_any_session(
         &self,
         request: pb::LockRequest,
@@ -191,11 +191,11 @@ pub(crate) fn lock_request(
 struct WatchAfter(Arc<LockWatch>);
 
 impl WatchAfter {
-    fn begin(core: &Core) -> Self {
-        if core.lock_watch.begin_request() {
-            tokio::spawn(watch_locks(core.sessions.clone(), core.lock_watch.clone()));
+    fn begin(masters: &MasterGroup) -> Self {
+        if masters.lock_watch.begin_request() {
+            tokio::spawn(watch_locks(masters.sessions.clone(), masters.lock_watch.clone()));
         }
-        Self(core.lock_watch.clone())
+        Self(masters.lock_watch.clone())
     }
 }
 

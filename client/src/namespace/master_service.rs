@@ -7,12 +7,12 @@ use gfs_types::id::EntryId;
 use gfs_types::path::FilePath;
 use gfs_types::{Error, Result, pb};
 
-use crate::state::core::Core;
+use crate::state::master_group::MasterGroup;
 use crate::state::session::Answer;
 use crate::values::address::parse_path;
 use crate::values::entry::Entry;
 
-impl Core {
+impl MasterGroup {
     /// Makes a change exactly once, and returns the entry that it has made.
     pub(crate) async fn change_and_get_entry<F: Answer<pb::EntryReply>>(
         &self,
@@ -68,7 +68,7 @@ impl Core {
         path: &FilePath,
         after: &str,
     ) -> Result<(Vec<Entry>, Option<String>)> {
-        let freshness = self.freshness(self.options.max_staleness);
+        let freshness = self.freshness(self.max_staleness());
         let request = pb::ListRequest {
             path: path.to_string(),
             after: after.to_owned(),

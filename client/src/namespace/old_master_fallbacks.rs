@@ -6,12 +6,12 @@ use std::time::Duration;
 use gfs_types::id::EntryId;
 use gfs_types::{Error, Result, pb};
 
-use crate::state::core::Core;
+use crate::state::master_group::MasterGroup;
 use crate::values::address::{At, parse_path};
 use crate::values::attributes::{Attributes, Kind, LookupReply};
 use crate::values::changes::{Changes, MoveOptions, New, RemoveOptions};
 
-impl Core {
+impl MasterGroup {
     pub(crate) async fn look_up_on_old_masters(
         &self,
         at: &At,

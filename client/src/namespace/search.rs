@@ -9,6 +9,7 @@ use gfs_types::volume::Group;
 use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
+use crate::state::master_group::MasterGroup;
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, Kind, to_ns};
 
@@ -138,23 +139,7 @@ impl SearchStep {
     }
 }
 
-impl Core {
-    /// Searches a directory tree without volumes. Returns entries sorted by path, fetched page by page. The masters search
-    /// names and attributes, not file contents.
-    pub(crate) fn find(
-        self: &Arc<Self>,
-        start: impl Into<At>,
-        search: Search,
-    ) -> BoxStream<'static, Result<Found>> {
-        self.stream_pages(Ok(start.into()), search.0.after.clone(), move |core, start, after| {
-            let search = search.clone();
-            async move {
-                let (page, next) = core.find_page(&start, search, after).await?;
-                Ok((page.into_iter().map(SearchStep::into_found).collect::<Result<_>>()?, next))
-            }
-        })
-    }
-
+impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn find_page(
         &self,
@@ -162,7 +147,7 @@ impl Core {
         search: Search,
         after: String,
     ) -> Result<(Vec<SearchStep>, Option<String>)> {
-        let freshness = self.freshness(self.options.max_staleness);
+        let freshness = self.freshness(self.max_staleness());
         let at = Some(start.to_request_address(true)?);
         let request = pb::FindRequest { at, after, freshness: Some(freshness), ..search.0 };
         let ask = |mut files: Files| {
@@ -180,5 +165,23 @@ impl Core {
             return Err(Error::internal("a master's answer to a search leads to the same page again"));
         }
         Ok((found, Some(reply.next).filter(|next| !next.is_empty())))
+    }
+}
+
+impl Core {
+    /// Searches a directory tree without volumes. Returns entries sorted by path, fetched page by page. The masters search
+    /// names and attributes, not file contents.
+    pub(crate) fn find(
+        self: &Arc<Self>,
+        start: impl Into<At>,
+        search: Search,
+    ) -> BoxStream<'static, Result<Found>> {
+        self.stream_pages(Ok(start.into()), search.0.after.clone(), move |core, start, after| {
+            let search = search.clone();
+            async move {
+                let (page, next) = core.masters.find_page(&start, search, after).await?;
+                Ok((page.into_iter().map(SearchStep::into_found).collect::<Result<_>>()?, next))
+            }
+        })
     }
 }

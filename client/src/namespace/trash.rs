@@ -13,6 +13,7 @@ use gfs_types::time::UnixMs;
 use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
+use crate::state::master_group::MasterGroup;
 use crate::values::address::parse_path;
 use crate::values::entry::Entry;
 
@@ -85,35 +86,7 @@ impl Deleted {
     }
 }
 
-impl Core {
-    /// Deleted entries at `path` or below it that can still be restored, ordered by expiry and fetched page
-    /// by page. `/` lists everything.
-    pub(crate) fn list_trash(self: &Arc<Self>, path: &str) -> BoxStream<'static, Result<Trashed>> {
-        self.list_trash_with_staleness(path, self.options.max_staleness)
-    }
-    fn list_trash_with_staleness(
-        self: &Arc<Self>,
-        path: &str,
-        max_staleness: Duration,
-    ) -> BoxStream<'static, Result<Trashed>> {
-        self.deleted_in_group(path, max_staleness).map_ok(|deleted| deleted.trashed).boxed()
-    }
-
-    fn deleted_in_group(
-        self: &Arc<Self>,
-        path: &str,
-        max_staleness: Duration,
-    ) -> BoxStream<'static, Result<Deleted>> {
-        self.stream_pages(parse_path(path), None, move |core, path, after| async move {
-            let (page, next) = core.trash_page(&path, after, max_staleness).await?;
-            // Guard part_for_whole: the root group answers a client that has the list, and expects it to ask the volumes.
-            if core.known_volumes().iter().any(|volume| volume.path.is_within(&path)) {
-                return Err(Error::HasVolumes {});
-            }
-            Ok((page, next.map(Some)))
-        })
-    }
-
+impl MasterGroup {
     pub(crate) async fn trash_page(
         &self,
         path: &FilePath,
@@ -143,25 +116,6 @@ impl Core {
         Ok(reply)
     }
 
-    /// The entry that was deleted last at exactly this path, if it can still be restored. Reads the whole
-    /// trash from the leader, because the caller will act on the result and needs the newest state.
-    pub(crate) async fn last_trashed(self: &Arc<Self>, path: &str) -> Result<Option<Trashed>> {
-        Ok(newest_at(self.deleted_in_group(path, Duration::ZERO), path).await?.map(|last| last.trashed))
-    }
-
-    pub(crate) async fn last_trashed_id(self: &Arc<Self>, path: &str) -> Result<EntryId> {
-        Ok(self.last_trashed(path).await?.ok_or_else(|| not_in_trash(path))?.entry.id)
-    }
-
-    /// The newest deleted entry of each path below a directory, sorted by path. Reads the whole trash from the leader.
-    pub(crate) async fn last_trashed_below(
-        self: &Arc<Self>,
-        directory: &str,
-        paths_max: usize,
-    ) -> Result<Vec<Trashed>> {
-        newest_below(self.deleted_in_group(directory, Duration::ZERO), directory, paths_max).await
-    }
-
     /// Restores a deleted file or directory, with everything in it, to a path that does not exist.
     pub(crate) async fn undelete_entry(&self, id: EntryId, target: &str) -> Result<Entry> {
         self.put_back(id, target, PutBack::Plain).await
@@ -182,6 +136,55 @@ impl Core {
             async move { master.undelete(message).await }
         };
         self.change_and_get_entry(change).await
+    }
+}
+
+impl Core {
+    /// Deleted entries at `path` or below it that can still be restored, ordered by expiry and fetched page
+    /// by page. `/` lists everything.
+    pub(crate) fn list_trash(self: &Arc<Self>, path: &str) -> BoxStream<'static, Result<Trashed>> {
+        self.list_trash_with_staleness(path, self.options.max_staleness)
+    }
+    fn list_trash_with_staleness(
+        self: &Arc<Self>,
+        path: &str,
+        max_staleness: Duration,
+    ) -> BoxStream<'static, Result<Trashed>> {
+        self.deleted_in_group(path, max_staleness).map_ok(|deleted| deleted.trashed).boxed()
+    }
+
+    fn deleted_in_group(
+        self: &Arc<Self>,
+        path: &str,
+        max_staleness: Duration,
+    ) -> BoxStream<'static, Result<Deleted>> {
+        self.stream_pages(parse_path(path), None, move |core, path, after| async move {
+            let (page, next) = core.masters.trash_page(&path, after, max_staleness).await?;
+            // Guard part_for_whole: the root group answers a client that has the list, and expects it to ask the volumes.
+            if core.known_volumes().iter().any(|volume| volume.path.is_within(&path)) {
+                return Err(Error::HasVolumes {});
+            }
+            Ok((page, next.map(Some)))
+        })
+    }
+
+    /// The entry that was deleted last at exactly this path, if it can still be restored. Reads the whole
+    /// trash from the leader, because the caller will act on the result and needs the newest state.
+    pub(crate) async fn last_trashed(self: &Arc<Self>, path: &str) -> Result<Option<Trashed>> {
+        Ok(newest_at(self.deleted_in_group(path, Duration::ZERO), path).await?.map(|last| last.trashed))
+    }
+
+    pub(crate) async fn last_trashed_id(self: &Arc<Self>, path: &str) -> Result<EntryId> {
+        Ok(self.last_trashed(path).await?.ok_or_else(|| not_in_trash(path))?.entry.id)
+    }
+
+    /// The newest deleted entry of each path below a directory, sorted by path. Reads the whole trash from the leader.
+    pub(crate) async fn last_trashed_below(
+        self: &Arc<Self>,
+        directory: &str,
+        paths_max: usize,
+    ) -> Result<Vec<Trashed>> {
+        newest_below(self.deleted_in_group(directory, Duration::ZERO), directory, paths_max).await
     }
 }
 

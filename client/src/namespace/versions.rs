@@ -8,7 +8,7 @@ use gfs_types::id::EntryId;
 use gfs_types::versions::VersionId;
 use gfs_types::{Error, Result, pb};
 
-use crate::state::core::{Core, unimplemented_to_not_upgraded};
+use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
 use crate::state::session::Answer;
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, from_ns};
@@ -87,7 +87,7 @@ pub struct VersionPage {
     pub more: bool,
 }
 
-impl Core {
+impl MasterGroup {
     async fn query_versions<T: Send, F: Answer<T>>(
         &self,
         freshness: pb::Freshness,
@@ -127,7 +127,7 @@ impl Core {
         at: At,
         request: &pb::LookVersionRequest,
     ) -> Result<FileVersion> {
-        let freshness = self.freshness(self.options.max_staleness);
+        let freshness = self.freshness(self.max_staleness());
         let at = Some(at.to_request_address(false)?);
         let ask = |mut versions: Versions| {
             let request =
@@ -147,7 +147,7 @@ impl Core {
         at: At,
         mut request: pb::ListVersionsRequest,
     ) -> Result<(VersionPage, pb::ListVersionsRequest)> {
-        let freshness = self.freshness(self.options.max_staleness);
+        let freshness = self.freshness(self.max_staleness());
         (request.at, request.freshness) = (Some(at.to_request_address(true)?), Some(freshness));
         loop {
             let ask = |mut versions: Versions| {

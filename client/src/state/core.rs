@@ -6,14 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use gfs_transport::Environment;
-use gfs_transport::leader::{Master, MasterChannel};
 use gfs_transport::link::Links;
 use gfs_transport::retry::Backoff;
-use gfs_transport::trace::SpanStore;
-use gfs_types::id::{ClusterId, EntryId};
+use gfs_types::id::EntryId;
 use gfs_types::size::ChunkBytes;
 use gfs_types::time::Moment;
 use gfs_types::volume::Group;
@@ -22,17 +19,14 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
-use tonic::{Code, Response, Status};
 
-use crate::state::call_batching::{GroupAnswer, Groups, Turn};
 use crate::state::delegations::DelegatedDirectories;
 use crate::state::file_state::KeyedLocks;
 use crate::state::latencies::Latencies;
 use crate::state::local_host::LocalHost;
 use crate::state::location_cache::Cache;
-use crate::state::lock_watch::LockWatch;
+use crate::state::master_group::MasterGroup;
 use crate::state::recent_answer::RecentAnswer;
-use crate::state::session::{Answer, Sessions};
 use crate::state::spare_drafts::SpareDrafts;
 use crate::state::volume_list::VolumeList;
 use crate::state::write_budget::WriteBudget;
@@ -49,12 +43,10 @@ pub(crate) struct Core {
     /// Runs the background tasks.
     pub(crate) runtime: Handle,
     pub(crate) environment: Environment,
-    pub(crate) masters: MasterChannel,
+    pub(crate) masters: MasterGroup,
     pub(crate) links: Links,
-    pub(crate) span_store: Arc<SpanStore>,
     /// Set if this client is a gateway or a mount, and reports as one.
     pub(crate) door: Mutex<Option<pb::DoorReport>>,
-    pub(crate) sessions: Arc<Sessions>,
     pub(crate) cache: Cache,
     pub(crate) options: Options,
     pub(crate) write_budget: Arc<WriteBudget>,
@@ -65,7 +57,6 @@ pub(crate) struct Core {
     pub(crate) chunk_bytes: ChunkBytes,
     /// Random seed: decides which of several equally good servers this client uses.
     pub(crate) seed: u64,
-    pub(crate) cluster: ClusterId,
     /// Producer id in the records that this client appends (`record/mod.rs`).
     pub(crate) producer: u64,
     pub(crate) records: AtomicU64,
@@ -75,25 +66,14 @@ pub(crate) struct Core {
     pub(crate) leader_can_inherit: AtomicBool,
     pub(crate) holds: HeldFiles,
     pub(crate) delegations: Mutex<DelegatedDirectories>,
-    pub(crate) lock_watch: Arc<LockWatch>,
-    pub(crate) files_support: UnsupportedCallMemo,
-    pub(crate) delegations_support: UnsupportedCallMemo,
-    pub(crate) drafts_support: UnsupportedCallMemo,
     pub(crate) spare_drafts: SpareDrafts,
-    pub(crate) groups_support: Arc<UnsupportedCallMemo>,
-    /// Small drafts leave together, so that chunkservers sync them together.
-    pub(crate) draft_groups: Groups<(), Arc<Turn>>,
-    pub(crate) publish_groups: Groups<pb::PublishRequest, GroupAnswer<pb::FileReply>>,
-    pub(crate) change_groups_support: Arc<UnsupportedCallMemo>,
-    pub(crate) change_groups: Groups<pb::ChangeRequest, GroupAnswer<pb::FileReply>>,
-    pub(crate) look_groups: Groups<pb::LookRequest, GroupAnswer<pb::FileReply>>,
     /// Ends the background tasks when the client's last clone is dropped.
     pub(crate) _stop: DropGuard,
 }
 
 impl fmt::Debug for Core {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("cluster", &self.cluster).finish_non_exhaustive()
+        f.debug_struct("Client").field("cluster", &self.masters.cluster).finish_non_exhaustive()
     }
 }
 
@@ -106,65 +86,6 @@ impl Core {
     }
     pub(crate) fn backoff(&self) -> Backoff {
         Backoff::new(&self.environment, self.options.patience)
-    }
-
-    /// How fresh the answer to a lookup must be: at most `max_staleness` old, and never older than a state
-    /// that this client has seen. Pass zero when a decision depends on the answer.
-    pub(crate) fn freshness(&self, max_staleness: Duration) -> pb::Freshness {
-        let max_staleness_ms = u64::try_from(max_staleness.as_millis()).unwrap_or(u64::MAX);
-        pb::Freshness { max_staleness_ms, min_rev: self.sessions.min_rev() }
-    }
-    /// Notes the log index of a reply: later lookups must not return an older state.
-    pub(crate) fn observe_rev(&self, rev: u64) {
-        self.sessions.observe_rev(rev);
-    }
-
-    /// Sends a read-only request to the leader. If `freshness` allows an older state, any master whose state
-    /// is recent enough can answer.
-    pub(crate) async fn ask_master_with_freshness<T: Send, F: Answer<T>>(
-        &self,
-        freshness: pb::Freshness,
-        timeout: Duration,
-        call: impl Fn(Master) -> F + Send + Sync,
-    ) -> Result<T> {
-        if freshness.max_staleness_ms == 0 {
-            return self.ask_leader(timeout, call).await;
-        }
-        let answer =
-            self.masters.ask_any_then_leader(timeout, |master| self.unwrap_answer(call(master))).await;
-        answer.map_err(|error| self.sessions.name_silent_volume(error))
-    }
-
-    /// Sends a read-only request to the leader.
-    pub(crate) async fn ask_leader<T: Send, F: Answer<T>>(
-        &self,
-        timeout: Duration,
-        call: impl Fn(Master) -> F + Send + Sync,
-    ) -> Result<T> {
-        self.sessions.call_leader(timeout, |master| self.unwrap_answer(call(master))).await
-    }
-
-    /// Boxed to keep the callers' futures small.
-    fn unwrap_answer<T>(&self, answer: impl Answer<T>) -> impl Future<Output = Result<T>> + Send {
-        Box::pin(async move { self.sessions.unwrap_and_note_error_rev(answer.await) })
-    }
-
-    /// Sends the leader a request that older masters don't know. They fail it with [`Error::NotUpgraded`].
-    pub(crate) async fn ask_upgraded_leader<T: Send, F: Answer<T>>(
-        &self,
-        call: impl Fn(Master) -> F + Send + Sync,
-    ) -> Result<T> {
-        self.ask_leader(self.timeout(), |master| call(master).map(unimplemented_to_not_upgraded)).await
-    }
-
-    /// Makes a change exactly once, and notes its log index.
-    pub(crate) async fn change_and_observe<F: Answer<pb::RevReply>>(
-        &self,
-        timeout: Duration,
-        change: impl Fn(Master, pb::RequestId) -> F + Send + Sync,
-    ) -> Result<()> {
-        self.observe_rev(self.sessions.change_once(timeout, change).await?.rev);
-        Ok(())
     }
 
     /// Streams a listing page by page. `page` fetches the page at a position, and returns the next position if any.
@@ -196,37 +117,6 @@ impl Core {
         .try_flatten()
         .boxed()
     }
-}
-
-/// How long a client avoids a call that the servers have refused because they are too old.
-const UNSUPPORTED_FOR: Duration = Duration::from_secs(60);
-
-/// When servers last refused a call as unknown. Locked briefly, never across `.await`.
-#[derive(Debug, Default)]
-pub(crate) struct UnsupportedCallMemo(Mutex<Option<Moment>>);
-
-impl UnsupportedCallMemo {
-    pub(crate) fn mark_missing(&self, now: Moment) {
-        *self.0.lock() = Some(now);
-    }
-    /// Whether servers refused the call a short time ago. Optional calls are skipped then.
-    pub(crate) fn is_missing(&self, now: Moment) -> bool {
-        self.0.lock().is_some_and(|since| now.since(since) < UNSUPPORTED_FOR)
-    }
-}
-
-pub(crate) fn old_masters_error() -> Error {
-    Error::NotUpgraded { what: "the masters are older than this client: upgrade them".to_owned() }
-}
-
-/// Turns "unimplemented", with which older masters refuse an unknown call, into [`Error::NotUpgraded`].
-pub(crate) fn unimplemented_to_not_upgraded<T>(
-    answer: Result<Response<T>, Status>,
-) -> Result<Response<T>, Status> {
-    answer.map_err(|status| {
-        let lacks = status.code() == Code::Unimplemented && status.details().is_empty();
-        if lacks { old_masters_error().into() } else { status }
-    })
 }
 
 /// The files that this client holds: the masters keep them even after their last name is deleted.

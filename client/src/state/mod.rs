@@ -1,4 +1,4 @@
-//! What a client keeps in memory between calls. `Core` holds it, and the layers above add their calls to `Core`.
+//! What a client keeps in memory between calls. `Core` lists the parts, and each part keeps its state private.
 //!
 //! May use: `values`.
 
@@ -12,6 +12,7 @@ pub(crate) mod latencies;
 pub(crate) mod local_host;
 pub(crate) mod location_cache;
 pub(crate) mod lock_watch;
+pub(crate) mod master_group;
 pub(crate) mod recent_answer;
 pub(crate) mod session;
 pub(crate) mod spare_drafts;

@@ -18,8 +18,10 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::file::open_file::OpenFile;
-use crate::state::core::{Core, old_masters_error, unimplemented_to_not_upgraded};
+use crate::state::core::Core;
 use crate::state::delegations::{DelegatedDirectories, DelegationState};
+use crate::state::master_group::capabilities::Capability;
+use crate::state::master_group::{old_masters_error, unimplemented_to_not_upgraded};
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, Kind};
 use crate::values::changes::{Changes, MoveOptions};
@@ -45,7 +47,7 @@ impl Core {
     /// Returns `None` if another client holds the delegation of the directory.
     pub(crate) async fn claim(self: &Arc<Self>, directory: EntryId) -> Result<Option<DirectoryDelegation>> {
         let core = self;
-        if core.delegations_support.is_missing(core.now()) {
+        if core.masters.lacks(Capability::Delegations) {
             return Err(old_masters_error());
         }
         let ids = {
@@ -66,12 +68,9 @@ impl Core {
             let mut delegations = master.claims();
             async move { unimplemented_to_not_upgraded(delegations.claim(request).await) }
         };
-        let reply = core.sessions.change_once(core.timeout(), call).await;
-        if matches!(reply, Err(Error::NotUpgraded { .. })) {
-            core.delegations_support.mark_missing(core.now());
-        }
-        let reply = reply?;
-        core.observe_rev(reply.rev);
+        let reply = core.masters.sessions.change_once(core.timeout(), call).await;
+        let reply = reply.inspect_err(|error| core.masters.note_refusal(Capability::Delegations, error))?;
+        core.masters.observe_rev(reply.rev);
         if !reply.granted {
             return Ok(None);
         }
@@ -194,7 +193,7 @@ impl OpenFile {
         }
         let stored = stored.ok_or_else(|| Error::unavailable("the masters can't make the file now"))?;
         core.cache.purge(self.id());
-        self.state.update_chunk_count(stored.chunk_count, core.sessions.min_rev());
+        self.state.update_chunk_count(stored.chunk_count, core.masters.sessions.min_rev());
         Ok(stored)
     }
 }
@@ -241,10 +240,10 @@ async fn give_back_dropped_delegations(core: Weak<Core>) {
             let directories = raw.clone();
             async move { delegations.unclaim(pb::UnclaimRequest { request: Some(request), directories }).await }
         };
-        match core.sessions.change_once(core.timeout(), call).await {
-            Ok(reply) => core.observe_rev(reply.rev),
+        match core.masters.sessions.change_once(core.timeout(), call).await {
+            Ok(reply) => core.masters.observe_rev(reply.rev),
             // The end of the session has also ended its delegations.
-            Err(_) if !core.sessions.is_current(session) => {}
+            Err(_) if !core.masters.sessions.is_current(session) => {}
             Err(error) => {
                 tracing::debug!(%error, "can't give directories back");
                 tokio::time::sleep(PAUSE).await;
@@ -281,7 +280,7 @@ async fn renew_and_watch_delegations(core: Weak<Core>) {
             let request = request.clone();
             async move { Ok(delegations.watch(request).await?.into_inner()) }
         };
-        match core.masters.call(VALIDITY, ask).await {
+        match core.masters.channel.call(VALIDITY, ask).await {
             Ok(reply) => {
                 let mut delegations = core.delegations.lock();
                 delegations.extend_validity(client, sent, core.now());

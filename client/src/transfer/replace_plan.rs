@@ -125,7 +125,7 @@ impl<'a> StorePlan<'a> {
         if missing && self.options.parents && !self.has_made_parents {
             self.has_made_parents = true;
             if let Some(directory) = self.at.directory()? {
-                self.core.make_entry(directory, New::directory().parents()).await?;
+                self.core.masters.make_entry(directory, New::directory().parents()).await?;
             }
             return Ok(());
         }
@@ -154,11 +154,11 @@ impl<'a> StorePlan<'a> {
         let asked = &self.options.moves;
         self.needs_lookup = false;
         self.target = self.at.clone().itself();
-        let mut found = self.core.look_up(&self.target, 0, Duration::ZERO).await;
+        let mut found = self.core.masters.look_up(&self.target, 0, Duration::ZERO).await;
         if let Ok(link) = &found
             && link.attributes.is_symlink()
         {
-            found = self.core.look_up(&self.at.clone().followed(), 0, Duration::ZERO).await;
+            found = self.core.masters.look_up(&self.at.clone().followed(), 0, Duration::ZERO).await;
             let old = found.as_ref().map_err(Clone::clone)?;
             let place = old.attributes.parent.map(|parent| At::from((parent, &*old.attributes.name)));
             self.target = place.unwrap_or_else(|| self.target.clone());
@@ -178,8 +178,11 @@ impl<'a> StorePlan<'a> {
         let has_attributes = old.change != 0;
         let insists = asked.condition.is_none() && self.rounds >= ROUNDS_WITH_CONDITION;
         let source = if insists { self.target.clone() } else { At::from(&old) };
-        let extended =
-            if has_attributes { self.core.extended_attributes(source).await } else { Ok(BTreeMap::new()) };
+        let extended = if has_attributes {
+            self.core.masters.extended_attributes(source).await
+        } else {
+            Ok(BTreeMap::new())
+        };
         let extended = match extended {
             // A user may replace a file without being allowed to read it: inherit no extended attributes then.
             Err(Error::Denied { .. }) => BTreeMap::new(),

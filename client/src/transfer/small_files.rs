@@ -16,8 +16,10 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::file::open_file::OpenFile;
 use crate::state::call_batching::Grouped;
-use crate::state::core::{Core, unimplemented_to_not_upgraded};
+use crate::state::core::Core;
 use crate::state::late_writers::late_after;
+use crate::state::master_group::capabilities::Capability;
+use crate::state::master_group::unimplemented_to_not_upgraded;
 use crate::state::session::acquire_within;
 use crate::state::spare_drafts::Placement;
 use crate::values::address::At;
@@ -81,7 +83,7 @@ impl Core {
     ) -> Result<Option<Attributes>> {
         // A file with a reserved id (delegated directory) can only be made this way, so try even if the masters
         // seemed too old.
-        let is_older = options.reserved.is_none() && self.drafts_support.is_missing(self.now());
+        let is_older = options.reserved.is_none() && self.masters.lacks(Capability::Drafts);
         if is_older || content.len() > self.chunk_bytes.raw().min(DRAFT_BYTES_MAX) as usize {
             return Ok(None);
         }
@@ -101,15 +103,9 @@ impl Core {
             Err(PublishError::Refused(error)) => Err(error),
             Err(PublishError::UseSeveralSteps(error)) => {
                 tracing::debug!(%target, %error, "storing the file in several steps instead of one");
-                self.mark_if_drafts_missing(&error);
+                self.masters.note_refusal(Capability::Drafts, &error);
                 Ok(None)
             }
-        }
-    }
-
-    fn mark_if_drafts_missing(&self, error: &Error) {
-        if matches!(error, Error::NotUpgraded { .. }) {
-            self.drafts_support.mark_missing(self.now());
         }
     }
 
@@ -162,7 +158,7 @@ impl Core {
         handle: ChunkHandle,
         payload: &Payload,
     ) -> Result<()> {
-        let turn = self.wait_for_turn_to_send_draft().await;
+        let turn = self.masters.wait_for_turn_to_send_draft().await;
         let began = self.now();
         let (mut sent, mut waiting) = (FuturesUnordered::new(), Vec::new());
         for peer in servers {
@@ -246,7 +242,7 @@ impl Core {
             let request = request.clone();
             async move { unimplemented_to_not_upgraded(drafts.begin(request).await) }
         };
-        let reply = self.ask_leader(timeout, ask).await?;
+        let reply = self.masters.ask_leader(timeout, ask).await?;
         self.leader_can_inherit.store(reply.can_inherit, Ordering::Relaxed);
         let mut drafts = reply.drafts.into_iter();
         let draft = drafts.next().ok_or_else(|| Error::internal("a master's answer lacks the draft"))?;
@@ -285,12 +281,12 @@ impl Core {
             let request = pb::PublishRequest { request: Some(id), ..request.clone() };
             async move { unimplemented_to_not_upgraded(drafts.publish(request).await) }
         };
-        let reply = match self.publish_in_group(&request).await {
+        let reply = match self.masters.publish_in_group(&request).await {
             Grouped::Answered(reply) => reply,
-            Grouped::Alone(_turn) => self.sessions.change_once(self.timeout(), call).await,
+            Grouped::Alone(_turn) => self.masters.sessions.change_once(self.timeout(), call).await,
         };
         let reply = reply.map_err(|error| classify_publish_error(error, target))?;
-        let named = self.attributes_from_reply(reply);
+        let named = self.masters.attributes_from_reply(reply);
         named.and_then(|named| options.changes.check_lock_is_kept(named)).map_err(PublishError::Refused)
     }
 }
@@ -305,7 +301,7 @@ impl OpenFile {
     #[gfs_transport::boxed]
     pub(crate) async fn write_whole(&self, content: Bytes) -> Result<Option<Attributes>> {
         let core = &self.core;
-        let is_older = core.drafts_support.is_missing(core.now());
+        let is_older = core.masters.lacks(Capability::Drafts);
         let is_small = content.len() <= core.chunk_bytes.raw().min(DRAFT_BYTES_MAX) as usize;
         if is_older || !is_small || content.is_empty() || self.state.chunk_count() > 0 {
             return Ok(None);
@@ -319,7 +315,7 @@ impl OpenFile {
         match published {
             Ok(reply) => {
                 let rev = reply.rev;
-                let attributes = core.attributes_from_reply(reply)?;
+                let attributes = core.masters.attributes_from_reply(reply)?;
                 core.cache.purge(self.id());
                 self.state.update_chunk_count(attributes.chunk_count, rev);
                 Ok(Some(attributes))
@@ -327,7 +323,7 @@ impl OpenFile {
             Err(PublishError::Refused(error)) => Err(error),
             Err(PublishError::UseSeveralSteps(error)) => {
                 tracing::debug!(file = %self.id(), %error, "can't write the file in one step");
-                core.mark_if_drafts_missing(&error);
+                core.masters.note_refusal(Capability::Drafts, &error);
                 Ok(None)
             }
         }
@@ -345,7 +341,7 @@ impl OpenFile {
             let request = pb::PublishIntoRequest { request: Some(id), ..request.clone() };
             async move { unimplemented_to_not_upgraded(drafts.publish_into(request).await) }
         };
-        self.core.sessions.change_once(self.core.timeout(), call).await.map_err(|error| match error {
+        self.core.masters.sessions.change_once(self.core.timeout(), call).await.map_err(|error| match error {
             // Another client has written the file, or the draft was not published in time.
             Error::Changed { .. } | Error::NoSuchChunk { .. } | Error::NotUpgraded { .. } => {
                 PublishError::UseSeveralSteps(error)

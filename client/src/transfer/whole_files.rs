@@ -95,10 +95,12 @@ impl UnfinishedFile {
             let mut moves = plan.moves.clone().length(length);
             moves.is_written_in_order = true;
             moves.changes.0.replication = None;
-            let named = match core.move_with_timeout(&self.at, &plan.target, &moves, timeout).await {
-                Err(refused @ Error::NotUpgraded { .. }) => {
-                    core.rename_on_old_masters(&self.at, &plan.target, &moves, refused).await.map(|()| None)
-                }
+            let named = match core.masters.move_with_timeout(&self.at, &plan.target, &moves, timeout).await {
+                Err(refused @ Error::NotUpgraded { .. }) => core
+                    .masters
+                    .rename_on_old_masters(&self.at, &plan.target, &moves, refused)
+                    .await
+                    .map(|()| None),
                 moved => moved.map(Some),
             };
             match named {
@@ -150,7 +152,7 @@ impl Drop for UnfinishedFile {
 async fn keep_touching(core: Arc<Core>, hidden: At) {
     loop {
         tokio::time::sleep(TOUCH_PERIOD).await;
-        if let Err(error) = core.change_attributes(hidden.clone(), &Changes::new(), None).await {
+        if let Err(error) = core.masters.change_attributes(hidden.clone(), &Changes::new(), None).await {
             tracing::debug!(path = %hidden, %error, "can't touch an unfinished file");
         }
     }
@@ -241,7 +243,7 @@ impl Core {
 
     /// Fails early if a file can't get this name, before its data is sent.
     async fn check_target_is_usable(&self, plan: &StorePlan<'_>, timeout: Duration) -> Result<(), Error> {
-        let look = self.look_up(&plan.target, 0, Duration::ZERO);
+        let look = self.masters.look_up(&plan.target, 0, Duration::ZERO);
         let looked = tokio::time::timeout(timeout, look).await.unwrap_or_else(|_| {
             let backoff = self.backoff().with_time_waited(self.timeout());
             Err(backoff.deadline_error(&Error::unavailable("no master has answered")))
@@ -268,7 +270,7 @@ impl Core {
             return self.create_file(path, replication).await;
         }
         let new = New::file().changes(changes);
-        self.file_from_attributes(&self.make_entry(at.into(), new).await?)
+        self.file_from_attributes(&self.masters.make_entry(at.into(), new).await?)
     }
 
     fn cleanup_timeout(&self) -> Duration {
@@ -278,12 +280,13 @@ impl Core {
     /// Removes an unfinished file, bypassing the trash; returns whether it is gone.
     async fn try_remove_unfinished(&self, hidden: &At, id: Option<EntryId>) -> bool {
         let timeout = self.cleanup_timeout();
-        let removed = match self.remove_with_timeout(hidden, RemoveOptions::new().forever(), timeout).await {
-            Err(refused @ Error::NotUpgraded { .. }) => {
-                self.remove_forever_on_old_masters(hidden, id, timeout, refused).await
-            }
-            removed => removed.map(drop),
-        };
+        let removed =
+            match self.masters.remove_with_timeout(hidden, RemoveOptions::new().forever(), timeout).await {
+                Err(refused @ Error::NotUpgraded { .. }) => {
+                    self.masters.remove_forever_on_old_masters(hidden, id, timeout, refused).await
+                }
+                removed => removed.map(drop),
+            };
         match removed {
             Ok(()) | Err(Error::NotFound { .. } | Error::NotADirectory { .. }) => true,
             // This group has refused to make the file.

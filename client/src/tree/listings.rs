@@ -30,8 +30,9 @@ impl Core {
             let names = names.clone().after(after);
             async move {
                 let names = &names;
-                let list =
-                    |core: Arc<Self>, at| async move { core.list_attributes_page(&at, names.clone()).await };
+                let list = |core: Arc<Self>, at| async move {
+                    core.masters.list_attributes_page(&at, names.clone()).await
+                };
                 let (mut page, next) = root.route(&directory, Effect::Reads, list).await?;
                 if page.iter().any(|entry| entry.is_stub) {
                     root.replace_stubs(page.iter_mut().collect(), names.extended_names()).await;
@@ -56,7 +57,7 @@ impl Core {
     async fn replace_stub(self: &Arc<Self>, stub: &mut Attributes, extended: &[&str]) {
         let id = stub.id;
         let look = async {
-            self.core_of(Group::of_id(id.raw())).await?.attributes_with_extended(id, extended).await
+            self.core_of(Group::of_id(id.raw())).await?.masters.attributes_with_extended(id, extended).await
         };
         match tokio::time::timeout(TOP_TIMEOUT, look).await {
             Ok(Ok(mut top)) => {

@@ -76,7 +76,7 @@ impl<'a> Route<'a> {
     pub(super) async fn locate(&mut self, follows: bool) -> Result<Attributes> {
         let look = |core: Arc<Core>, at: At| async move {
             let at = if follows { at.followed() } else { at.itself() };
-            Ok(core.look_up(&at, 0, Duration::ZERO).await?.attributes)
+            Ok(core.masters.look_up(&at, 0, Duration::ZERO).await?.attributes)
         };
         self.run(Effect::Reads, look).await
     }
@@ -87,7 +87,7 @@ impl<'a> Route<'a> {
             path
         } else {
             // A link may lead to the group of the lock.
-            let found = core.look_up(&self.at().clone().itself(), 0, Duration::ZERO).await;
+            let found = core.masters.look_up(&self.at().clone().itself(), 0, Duration::ZERO).await;
             let Err(Error::Elsewhere { path, .. }) = found else { return Err(refusal) };
             path
         };
@@ -140,14 +140,14 @@ pub(super) fn unless_removed<T>(
     }
     let mut call = Box::pin(call);
     Either::Right(Box::pin(async move {
-        let before = core.sessions.changes_begun();
+        let before = core.masters.sessions.changes_begun();
         tokio::select! {
             biased;
             answer = &mut call => return answer,
             () = core.volumes.until_removed(core.group) => {}
         }
         // Guard repeated_elsewhere: only the volume's session could tell whether the change was made.
-        if effect == Effect::Changes && core.sessions.changes_begun() != before {
+        if effect == Effect::Changes && core.masters.sessions.changes_begun() != before {
             // The masters of a removed volume usually keep running for some minutes, so the answer may still come.
             if let Ok(answer) = tokio::time::timeout(LAST_ANSWER_TIMEOUT, call).await {
                 return answer;

@@ -49,8 +49,9 @@ impl Core {
         search: &Search,
         after: &str,
     ) -> Result<(Vec<SearchStep>, Option<String>)> {
-        let ask =
-            |core: Arc<Self>, at| async move { core.find_page(&at, search.clone(), after.to_owned()).await };
+        let ask = |core: Arc<Self>, at| async move {
+            core.masters.find_page(&at, search.clone(), after.to_owned()).await
+        };
         let (mut page, next) = self.with_volume_list(|| self.route(start, Effect::Reads, ask)).await?;
         let mut stubs = Vec::new();
         for step in &mut page {
@@ -81,7 +82,7 @@ impl Core {
                 let (path, search, after) = (&path, &search, &after);
                 let ask = |core: Arc<Self>| async move {
                     let start = core.start_of_search(path)?;
-                    core.find_page(&start, search.clone(), after.clone()).await
+                    core.masters.find_page(&start, search.clone(), after.clone()).await
                 };
                 let (page, next) = root.ask_volume(volume, ask).await?.unwrap_or_default();
                 Ok((page.into_iter().map(SearchStep::into_found).collect::<Result<_>>()?, next))

@@ -44,12 +44,12 @@ impl Core {
 
     /// The locks on one file, or those of all groups.
     pub(crate) async fn locks_in_tree(self: &Arc<Self>, file: Option<EntryId>) -> Result<pb::LockList> {
-        let list = move |core: Arc<Self>| async move { core.list_locks(file).await };
+        let list = move |core: Arc<Self>| async move { core.masters.list_locks(file).await };
         if let Some(file) = file {
             let at = file.into();
             return self.with_volume_list(|| self.route(&at, Effect::Reads, |core, _| list(core))).await;
         }
-        let mut all = self.with_volume_list(|| self.list_locks(None)).await?;
+        let mut all = self.with_volume_list(|| self.masters.list_locks(None)).await?;
         let mut asked = Vec::new();
         for volume in self.known_volumes() {
             asked.push(self.ask_volume(volume.group, list));

@@ -74,11 +74,12 @@ impl Core {
         while let Some(path) = all.get(next).filter(|_| next < REAL_PATHS_MAX) {
             let ask = |core: Arc<Self>, at: At| async move {
                 let path = parse_path(&at.to_string())?.to_string();
-                core.ask_for_trash(
-                    pb::ListTrashRequest { path, limit: 1, only_real_paths: true, ..Default::default() },
-                    max_staleness,
-                )
-                .await
+                core.masters
+                    .ask_for_trash(
+                        pb::ListTrashRequest { path, limit: 1, only_real_paths: true, ..Default::default() },
+                        max_staleness,
+                    )
+                    .await
             };
             let at = At::from(path);
             let reply = self.with_volume_list(|| self.route(&at, Effect::Reads, ask)).await?;
@@ -144,7 +145,7 @@ impl Core {
     fn own_trash(self: &Arc<Self>, path: &str, max_staleness: Duration) -> TrashStream {
         self.stream_pages(Ok(At::from(path)), None, move |root, at, after| async move {
             let ask = |core: Arc<Self>, at: At| async move {
-                core.trash_page(&parse_path(&at.to_string())?, after, max_staleness).await
+                core.masters.trash_page(&parse_path(&at.to_string())?, after, max_staleness).await
             };
             let (page, next) = root.with_volume_list(|| root.route(&at, Effect::Reads, ask)).await?;
             Ok((page, next.map(Some)))
@@ -155,7 +156,8 @@ impl Core {
         let group = volume.group;
         self.stream_pages(Ok(volume.path.clone()), None, move |root, path, after| async move {
             let path = &path;
-            let ask = |core: Arc<Self>| async move { core.trash_page(path, after, max_staleness).await };
+            let ask =
+                |core: Arc<Self>| async move { core.masters.trash_page(path, after, max_staleness).await };
             let (page, next) = root.ask_volume(group, ask).await?.unwrap_or_default();
             Ok((page, next.map(Some)))
         })
@@ -173,10 +175,10 @@ impl Core {
             let crosses =
                 || Error::CrossesVolumes { source_path: path.to_owned(), target_path: target.to_owned() };
             if core.group == core.group_of_id(id.raw()) {
-                return core.put_back(id, &at.to_string(), how).await.map(drop);
+                return core.masters.put_back(id, &at.to_string(), how).await.map(drop);
             }
             // A symbolic link may still lead to the entry's group.
-            match core.look_up(&at.itself(), 0, Duration::ZERO).await {
+            match core.masters.look_up(&at.itself(), 0, Duration::ZERO).await {
                 Ok(_) | Err(Error::NotFound { .. }) => Err(crosses()),
                 Err(error) => Err(error),
             }

@@ -20,7 +20,7 @@ use crate::state::core::Core;
 macro_rules! shared_changes {
     ($($name:ident($($argument:ident: $type:ty),*);)*) => {$(
         pub(crate) async fn $name(&self, $($argument: $type),*) -> Result<()> {
-            self.ask_root(|core| async move { core.$name($($argument),*).await }).await?;
+            self.ask_root(|core| async move { core.masters.$name($($argument),*).await }).await?;
             self.await_change().await
         }
     )*};
@@ -34,7 +34,6 @@ impl Scope {
         set_min_replicas(replicas: u32);
         change_access(change: AccessChange);
         renew_user(name: &str, expires: Option<SystemTime>);
-        update_user(user: &User);
         disable_user(name: &str);
         enable_user(name: &str);
         remove_user(name: &str);
@@ -58,7 +57,7 @@ impl Scope {
             }
             answer.map(drop)
         };
-        match self.root.masters.call(self.root.timeout(), ask).await {
+        match self.root.masters.channel.call(self.root.timeout(), ask).await {
             Err(timeout @ Error::DeadlineExceeded { .. }) => Err(lagging.lock().take().unwrap_or(timeout)),
             answer => answer,
         }
@@ -77,6 +76,11 @@ impl Scope {
         }
     }
 
+    pub(crate) async fn update_user(&self, user: &User) -> Result<()> {
+        self.ask_root(|core| async move { core.update_user(user).await }).await?;
+        self.await_change().await
+    }
+
     pub(crate) async fn add_user(&self, user: &User) -> Result<Token> {
         Ok(self.after_short_wait(self.root.add_user(user).await?).await)
     }
@@ -93,7 +97,7 @@ impl Scope {
 
     #[gfs_transport::boxed]
     pub(crate) async fn drain_server(&self, server: ServerId, cancel: bool) -> Result<()> {
-        let drain = |core: Arc<Core>| async move { core.drain_server(server, cancel).await };
+        let drain = |core: Arc<Core>| async move { core.masters.drain_server(server, cancel).await };
         self.change_after_checks(!cancel, drain).await
     }
 
@@ -102,7 +106,7 @@ impl Scope {
         if !give_up {
             self.refuse_unlisted_volumes().await?;
         }
-        let forget = |core: Arc<Core>| async move { core.forget_server(server, give_up).await };
+        let forget = |core: Arc<Core>| async move { core.masters.forget_server(server, give_up).await };
         self.change_after_checks(!give_up, forget).await
     }
 
@@ -132,7 +136,7 @@ impl Scope {
     }
 
     pub(crate) async fn set_deletions(&self, allowed: bool) -> Result<()> {
-        self.ask_all(|core| async move { core.set_deletions(allowed).await }, |(), _, ()| {}).await
+        self.ask_all(|core| async move { core.masters.set_deletions(allowed).await }, |(), _, ()| {}).await
     }
 
     pub(crate) async fn set_backup_period(&self, period: Duration) -> Result<()> {
@@ -140,16 +144,16 @@ impl Scope {
         if self.has_volumes() {
             self.volumes().await?;
         }
-        self.ask_all(|core| async move { core.set_backup_period(period).await }, |(), _, ()| {}).await
+        self.ask_all(|core| async move { core.masters.set_backup_period(period).await }, |(), _, ()| {}).await
     }
 
     pub(crate) async fn note_backup(&self) -> Result<()> {
-        self.ask_all(|core| async move { core.note_backup().await }, |(), _, ()| {}).await
+        self.ask_all(|core| async move { core.masters.note_backup().await }, |(), _, ()| {}).await
     }
 
     pub(crate) async fn hold_version(&self, hold: bool) -> Result<u32> {
         let lowest = |lowest: &mut u32, _: &_, version: u32| *lowest = version.min(*lowest);
-        self.ask_all(|core| async move { core.hold_version(hold).await }, lowest).await
+        self.ask_all(|core| async move { core.masters.hold_version(hold).await }, lowest).await
     }
 
     #[gfs_transport::boxed]
@@ -167,15 +171,15 @@ impl Scope {
     }
 
     pub(crate) async fn promote_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
-        self.ask_owner(master.raw(), |core| async move { core.promote_master(master).await }).await
+        self.ask_owner(master.raw(), |core| async move { core.masters.promote_master(master).await }).await
     }
 
     pub(crate) async fn remove_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
-        self.ask_owner(master.raw(), |core| async move { core.remove_master(master).await }).await
+        self.ask_owner(master.raw(), |core| async move { core.masters.remove_master(master).await }).await
     }
 
     pub(crate) async fn transfer_leader(&self, master: Option<MasterId>) -> Result<String> {
-        let transfer = |core: Arc<Core>| async move { core.transfer_leader(master).await };
+        let transfer = |core: Arc<Core>| async move { core.masters.transfer_leader(master).await };
         match master {
             Some(master) => self.ask_owner(master.raw(), transfer).await,
             None => self.ask_first(transfer).await,
@@ -183,6 +187,6 @@ impl Scope {
     }
 
     pub(crate) async fn end_lock_holder(&self, session: u64) -> Result<()> {
-        self.ask_owner(session, |core| async move { core.end_lock_holder(session).await }).await
+        self.ask_owner(session, |core| async move { core.masters.end_lock_holder(session).await }).await
     }
 }

@@ -21,29 +21,29 @@ const WHOLE_GROUP: EntryId = EntryId::from_raw(0);
 
 impl Scope {
     pub(crate) async fn check_chunks(&self, file: EntryId, first: u32) -> Result<pb::CheckChunksReply> {
-        self.ask_owner(file.raw(), |core| async move { core.check_chunks(file, first).await }).await
+        self.ask_owner(file.raw(), |core| async move { core.masters.check_chunks(file, first).await }).await
     }
 
     pub(crate) async fn explain(&self, file: EntryId, first: u32) -> Result<pb::Explanation> {
-        self.ask_owner(file.raw(), |core| async move { core.explain(file, first).await }).await
+        self.ask_owner(file.raw(), |core| async move { core.masters.explain(file, first).await }).await
     }
 
     pub(crate) async fn misplaced_chunks(&self, file: EntryId) -> Result<Vec<MisplacedChunk>> {
-        self.ask_owner(file.raw(), |core| async move { core.misplaced_chunks(file).await }).await
+        self.ask_owner(file.raw(), |core| async move { core.masters.misplaced_chunks(file).await }).await
     }
 
     pub(crate) async fn inspect_chunk(&self, handle: ChunkHandle) -> Result<pb::CheckedChunk> {
-        self.ask_owner(handle.raw(), |core| async move { core.inspect_chunk(handle).await }).await
+        self.ask_owner(handle.raw(), |core| async move { core.masters.inspect_chunk(handle).await }).await
     }
 
     pub(crate) async fn inspect_pieces(&self, handle: ChunkHandle) -> Result<ChunkPieces> {
         let request = pb::InspectChunkRequest { handle: handle.raw(), only_reports: false };
-        self.ask_owner(handle.raw(), |core| async move { core.chunk_pieces(request).await }).await
+        self.ask_owner(handle.raw(), |core| async move { core.masters.chunk_pieces(request).await }).await
     }
 
     pub(crate) async fn reported_pieces(&self, handle: ChunkHandle) -> Result<ChunkPieces> {
         let request = pb::InspectChunkRequest { handle: handle.raw(), only_reports: true };
-        self.ask_owner(handle.raw(), |core| async move { core.chunk_pieces(request).await }).await
+        self.ask_owner(handle.raw(), |core| async move { core.masters.chunk_pieces(request).await }).await
     }
 
     pub(crate) async fn accept_replica(
@@ -54,7 +54,7 @@ impl Scope {
         given_up: &[ServerId],
     ) -> Result<ChunkVersion> {
         self.ask_owner(handle.raw(), |core| async move {
-            core.accept_replica(handle, version, server, given_up).await
+            core.masters.accept_replica(handle, version, server, given_up).await
         })
         .await
     }
@@ -67,13 +67,13 @@ impl Scope {
     ) -> Result<pb::SurveyReply> {
         let is_whole = directory == WHOLE_GROUP || directory == EntryId::ROOT;
         if is_whole && matches!(self.groups, Selection::One(_)) {
-            return self.ask_first(|core| async move { core.survey(WHOLE_GROUP, after).await }).await;
+            return self.ask_first(|core| async move { core.masters.survey(WHOLE_GROUP, after).await }).await;
         }
         let place = after.map_or(0, |after| after.file).max(directory.raw());
         let top = if Group::of_id(place) == Group::of_id(directory.raw()) { directory } else { WHOLE_GROUP };
         let survey = |core: Arc<Core>| async move {
             let top = if core.group.is_root() { directory } else { top };
-            core.survey(top, after).await
+            core.masters.survey(top, after).await
         };
         let mut page = match Group::ROOT.owns(place) {
             true => self.ask_root(survey).await?,
@@ -89,8 +89,9 @@ impl Scope {
 
     #[gfs_transport::boxed]
     pub(crate) async fn estimate_coding(&self, entry: EntryId, code: Code) -> Result<pb::CodingEstimate> {
-        let estimate =
-            |entry: EntryId| move |core: Arc<Core>| async move { core.estimate_coding(entry, code).await };
+        let estimate = |entry: EntryId| {
+            move |core: Arc<Core>| async move { core.masters.estimate_coding(entry, code).await }
+        };
         let mut sum = match entry == EntryId::ROOT {
             true => self.ask_first(estimate(WHOLE_GROUP)).await?,
             false => self.ask_owner(entry.raw(), estimate(entry)).await?,
@@ -117,27 +118,29 @@ impl Scope {
             let request = request.clone();
             async move { master.files().usage(request).await }
         };
-        let below = self.root.ask_upgraded_leader(ask).await?.volumes;
+        let below = self.root.masters.ask_upgraded_leader(ask).await?.volumes;
         volumes.retain(|volume| below.contains(&volume.group.number()));
         Ok(volumes)
     }
 
     #[gfs_transport::boxed]
     pub(crate) async fn orphans(&self, after: ChunkHandle) -> Result<Vec<Orphan>> {
-        let mut page = self.ask_first(|core| async move { core.orphans(after).await }).await?;
+        let mut page = self.ask_first(|core| async move { core.masters.orphans(after).await }).await?;
         for volume in self.other_volumes() {
             if page.is_empty() && volume.group.ids().end > after.raw() {
-                page = self.ask_volume(&volume, |core| async move { core.orphans(after).await }).await?;
+                page =
+                    self.ask_volume(&volume, |core| async move { core.masters.orphans(after).await }).await?;
             }
         }
         Ok(page)
     }
 
     pub(crate) async fn release_orphans_even_locked(&self) -> Result<()> {
-        self.ask_all(|core| async move { core.release_orphans_even_locked().await }, |(), _, ()| {}).await
+        self.ask_all(|core| async move { core.masters.release_orphans_even_locked().await }, |(), _, ()| {})
+            .await
     }
 
     pub(crate) async fn release_orphans(&self) -> Result<()> {
-        self.ask_all(|core| async move { core.release_orphans().await }, |(), _, ()| {}).await
+        self.ask_all(|core| async move { core.masters.release_orphans().await }, |(), _, ()| {}).await
     }
 }

@@ -13,7 +13,7 @@ use crate::state::core::Core;
 impl Scope {
     #[gfs_transport::boxed]
     pub(crate) async fn list_disks(&self) -> Result<Vec<ServerDisks>> {
-        let details = self.ask_root(|core| async move { core.cluster_details().await }).await?;
+        let details = self.ask_root(|core| async move { core.masters.cluster_details().await }).await?;
         let with_disks = |server: &pb::ServerStatus| {
             ServerDisks::new(
                 ServerId::from_raw(server.id),
@@ -26,8 +26,9 @@ impl Scope {
 
     #[gfs_transport::boxed]
     pub(crate) async fn drain_disk(&self, server: ServerId, directory: &str) -> Result<()> {
-        let drain =
-            |core: Arc<Core>| async move { core.order_disks(server, directory, DiskAction::Drain).await };
+        let drain = |core: Arc<Core>| async move {
+            core.masters.order_disks(server, directory, DiskAction::Drain).await
+        };
         let all = &Self::all(&self.root);
         let check_and_drain = |root| async move {
             // A volume only checks whether its own chunks can move. A silent one must not keep a bad disk in use.
@@ -45,14 +46,17 @@ impl Scope {
     }
 
     pub(crate) async fn undrain_disk(&self, server: ServerId, directory: &str) -> Result<()> {
-        let undrain =
-            |core: Arc<Core>| async move { core.order_disks(server, directory, DiskAction::Undrain).await };
+        let undrain = |core: Arc<Core>| async move {
+            core.masters.order_disks(server, directory, DiskAction::Undrain).await
+        };
         self.ask_root(undrain).await.map(drop)
     }
 
     pub(crate) async fn scrub_disks(&self, server: ServerId, directory: Option<&str>) -> Result<Vec<String>> {
         let directory = directory.unwrap_or_default();
-        self.ask_root(|core| async move { core.order_disks(server, directory, DiskAction::Scrub).await })
-            .await
+        self.ask_root(
+            |core| async move { core.masters.order_disks(server, directory, DiskAction::Scrub).await },
+        )
+        .await
     }
 }

@@ -10,14 +10,14 @@ use crate::state::core::Core;
 impl Scope {
     pub(crate) async fn event_queues(&self) -> Result<Vec<pb::EventQueue>> {
         let request = pb::ListEventQueuesRequest { only_unattended: false };
-        let list = |core: Arc<Core>| async move { core.list_event_queues(request).await };
+        let list = |core: Arc<Core>| async move { core.masters.list_event_queues(request).await };
         self.ask_all(list, |all, _, more| all.extend(more)).await
     }
 
     /// A silent volume must not keep the events of the other groups from being sent.
     pub(crate) async fn unattended_event_queues(&self) -> Result<Vec<pb::EventQueue>> {
         let request = pb::ListEventQueuesRequest { only_unattended: true };
-        let list = |core: Arc<Core>| async move { core.list_event_queues(request).await };
+        let list = |core: Arc<Core>| async move { core.masters.list_event_queues(request).await };
         let mut all = self.ask_first(list).await?;
         let of_volumes = self.ask_others(Some(SHORT_TIMEOUT), list).await;
         all.extend(of_volumes.into_iter().filter_map(|volume| volume.answer.ok()).flatten());

@@ -147,7 +147,7 @@ impl Scope {
 
     /// Whether this client has heard of volumes. If not, it sends no message about them.
     fn has_volumes(&self) -> bool {
-        self.root.masters.has_volumes() || self.root.volumes.is_used()
+        self.root.masters.channel.has_volumes() || self.root.volumes.is_used()
     }
 }
 

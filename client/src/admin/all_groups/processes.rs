@@ -15,7 +15,7 @@ use crate::admin::traces::TrailNotes;
 impl Scope {
     #[gfs_transport::boxed]
     pub(crate) async fn processes(&self) -> Result<Vec<ServerProcess>> {
-        let mut processes = list_processes(&self.root.masters).await?;
+        let mut processes = list_processes(&self.root.masters.channel).await?;
         if let Selection::One(_) = self.groups {
             processes.retain(|process| !process.is_master());
         }
@@ -31,7 +31,7 @@ impl Scope {
     }
 
     async fn masters_of(&self, volume: Volume) -> Vec<ServerProcess> {
-        let listed = async { list_processes(&self.root.masters.to_volume(&volume)?).await };
+        let listed = async { list_processes(&self.root.masters.channel.to_volume(&volume)?).await };
         let masters: Vec<ServerProcess> = match listed.await {
             Ok(listed) => listed.into_iter().filter(ServerProcess::is_master).collect(),
             Err(_) => volume.masters.iter().cloned().map(ServerProcess::silent_master).collect(),
@@ -67,7 +67,7 @@ impl Scope {
     async fn collect_notes(&self, request: pb::CallsRequest) -> Result<TrailNotes> {
         let collect = async {
             let volumes = self.volumes_with_processes().await;
-            self.root.collect_notes(request, volumes).await
+            self.root.masters.collect_notes(request, volumes).await
         };
         trace::scope(None, collect).await
     }

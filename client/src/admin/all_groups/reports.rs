@@ -14,28 +14,28 @@ use crate::state::core::Core;
 
 impl Scope {
     pub(crate) async fn disk_free(&self) -> Result<Vec<pb::ServerStatus>> {
-        self.ask_first(|core| async move { core.disk_free().await }).await
+        self.ask_first(|core| async move { core.masters.disk_free().await }).await
     }
 
     pub(crate) async fn leader(&self) -> Result<pb::LeaderReply> {
-        self.ask_first(|core| async move { core.leader().await }).await
+        self.ask_first(|core| async move { core.masters.leader().await }).await
     }
 
     pub(crate) async fn cluster_status(&self) -> Result<pb::ClusterStatusReply> {
         self.ask_all(
-            |core| async move { core.cluster_status().await },
+            |core| async move { core.masters.cluster_status().await },
             |all, volume, its| add_status(all, volume, &its),
         )
         .await
     }
 
     pub(crate) async fn cluster_details(&self) -> Result<ClusterDetails> {
-        self.ask_all(|core| async move { core.cluster_details().await }, add_details).await
+        self.ask_all(|core| async move { core.masters.cluster_details().await }, add_details).await
     }
 
     #[gfs_transport::boxed]
     pub(crate) async fn partial_cluster_details(&self) -> Result<ClusterDetails> {
-        let ask = |core: Arc<Core>| async move { core.cluster_details().await };
+        let ask = |core: Arc<Core>| async move { core.masters.cluster_details().await };
         let mut all = self.ask_first(ask).await?;
         for VolumeAnswer { volume, answer } in self.ask_others(Some(SHORT_TIMEOUT), ask).await {
             match answer {
@@ -53,7 +53,7 @@ impl Scope {
 
     #[gfs_transport::boxed]
     pub(crate) async fn list_servers(&self) -> Result<Vec<ListedServer>> {
-        let ask = |core: Arc<Core>| async move { core.list_servers().await };
+        let ask = |core: Arc<Core>| async move { core.masters.list_servers().await };
         let mut servers = self.ask_first(ask).await?;
         let mut has_silent = false;
         for VolumeAnswer { volume, answer } in self.ask_others(Some(SHORT_TIMEOUT), ask).await {
@@ -64,7 +64,7 @@ impl Scope {
             }
         }
         if has_silent {
-            let details = self.ask_root(|core| async move { core.cluster_details().await }).await?;
+            let details = self.ask_root(|core| async move { core.masters.cluster_details().await }).await?;
             servers.iter_mut().for_each(|server| count_on_disks(&mut server.status, &details));
         }
         if servers.iter().all(|server| server.drain.is_none()) {
@@ -98,7 +98,7 @@ impl Scope {
     ) -> Result<StopCheck> {
         let check = self
             .ask_all(
-                |core| async move { core.check_stop(servers, enough, stop).await },
+                |core| async move { core.masters.check_stop(servers, enough, stop).await },
                 |all: &mut StopCheck, _: &Volume, its| all.add(its),
             )
             .await?;
@@ -108,7 +108,7 @@ impl Scope {
 
     pub(crate) async fn full_quotas(&self) -> Result<Vec<String>> {
         let add = |all: &mut Vec<String>, _: &Volume, its: Vec<String>| all.extend(its);
-        self.ask_all(|core| async move { core.full_quotas().await }, add).await
+        self.ask_all(|core| async move { core.masters.full_quotas().await }, add).await
     }
 
     pub(crate) async fn space_usage(&self) -> Result<pb::SpaceUsage> {
@@ -120,11 +120,11 @@ impl Scope {
             all.waiting_bytes += its.waiting_bytes;
             all.holders.extend(its.holders);
         };
-        self.ask_all(|core| async move { core.space_usage().await }, add).await
+        self.ask_all(|core| async move { core.masters.space_usage().await }, add).await
     }
 
     pub(crate) async fn check_status(&self) -> Result<pb::CheckStatus> {
-        self.ask_all(|core| async move { core.check_status().await }, add_check_status).await
+        self.ask_all(|core| async move { core.masters.check_status().await }, add_check_status).await
     }
 
     pub(crate) async fn compare_states(&self) -> Result<pb::StateComparison> {
@@ -137,7 +137,7 @@ impl Scope {
     ) -> Result<pb::StateComparison> {
         let total = AtomicU64::new(0);
         let add_rows = &|rows| progress(total.fetch_add(rows, Ordering::Relaxed).saturating_add(rows));
-        self.ask_all(|core| async move { core.compare_states(add_rows).await }, add_comparison).await
+        self.ask_all(|core| async move { core.masters.compare_states(add_rows).await }, add_comparison).await
     }
 }
 

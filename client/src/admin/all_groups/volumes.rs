@@ -51,7 +51,7 @@ impl Scope {
         let volume = find_by_path(volumes, &parse_path(path)?)?;
         let request = pb::RemoveVolumeRequest { volume: volume.group.number(), lost };
         let remove = move |master: Master| async move { master.volumes().remove(request).await };
-        with_last_error(self.root.change_setting(remove)).await?;
+        with_last_error(self.root.masters.change_setting(remove)).await?;
         // The volume is removed also if this fails. Later calls fetch the list again.
         self.root.refresh_volumes().await.ok();
         Ok(())
@@ -65,7 +65,7 @@ impl Scope {
             let request = request.clone();
             async move { master.volumes().attach(request).await }
         };
-        with_last_error(self.root.change_setting(attach)).await?;
+        with_last_error(self.root.masters.change_setting(attach)).await?;
         self.root.refresh_volumes().await.ok();
         Ok(())
     }

@@ -37,12 +37,12 @@ impl Gfs {
     }
 
     async fn begin_watching(&self, at: &At) -> Result<pb::WatchDirectoryReply> {
-        self.read_in_group(at, |core, at| async move { core.watch_directory(&at).await }).await
+        self.read_in_group(at, |core, at| async move { core.masters.watch_directory(&at).await }).await
     }
 
     pub(super) async fn read_events(&self, request: &pb::ReadEventsRequest) -> Result<pb::ReadEventsReply> {
         let at = At::from(EntryId::from_raw(request.directory));
-        self.read_in_group(&at, |core, _| async move { core.read_events(request).await }).await
+        self.read_in_group(&at, |core, _| async move { core.masters.read_events(request).await }).await
     }
 }
 

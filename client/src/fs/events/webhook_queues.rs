@@ -33,7 +33,9 @@ impl WebhookQueues {
     }
     async fn set(&self, request: pb::SetEventQueueRequest) -> Result<()> {
         let (at, request) = (At::from(EntryId::from_raw(request.directory)), &request);
-        self.0.change_in_group(&at, |core, _| async move { core.set_event_queue(request).await }).await
+        self.0
+            .change_in_group(&at, |core, _| async move { core.masters.set_event_queue(request).await })
+            .await
     }
 
     /// All queues. Fails if a volume does not answer.
@@ -60,6 +62,6 @@ impl WebhookQueues {
     /// Takes or keeps the duty to send, and returns the queue afterwards.
     pub async fn note_delivery(&self, request: &pb::NoteDeliveryRequest) -> Result<pb::EventQueue> {
         let at = At::from(EntryId::from_raw(request.directory));
-        self.0.change_in_group(&at, |core, _| async move { core.note_delivery(request).await }).await
+        self.0.change_in_group(&at, |core, _| async move { core.masters.note_delivery(request).await }).await
     }
 }

@@ -300,7 +300,8 @@ impl File {
         let is_gone = error.kind() == ErrorKind::NotFound && !error.is_timeout();
         let Some(name) = self.name.as_deref().filter(|_| is_gone) else { return error };
         let root = self.root.as_ref().unwrap_or(&self.inner.core);
-        let look = root.route(name, Effect::Reads, |core, at| async move { core.attributes(at).await });
+        let look =
+            root.route(name, Effect::Reads, |core, at| async move { core.masters.attributes(at).await });
         match run_read(&self.path, look).await {
             Ok(there) if there.id == self.id() => error,
             Err(missing) if matches!(missing.kind(), ErrorKind::NotFound | ErrorKind::WrongType) => error,

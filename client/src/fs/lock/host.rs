@@ -103,7 +103,7 @@ impl HostLocks {
     async fn request(&self, request: pb::LockRequest) -> Result<LockAnswer> {
         let core = &self.core;
         let request = pb::LockRequest { keeps_unused: true, name: self.fs.core().name_in_notes(), ..request };
-        Ok(match core.request_lock_in_any_session(request).await? {
+        Ok(match core.masters.request_lock_in_any_session(request).await? {
             pb::LockReply {
                 grant: Some(pb::LockGrant { ranges, token, others_released, rev, .. }), ..
             } => LockAnswer::Granted(HostGrant {
@@ -125,17 +125,18 @@ impl HostLocks {
     /// # Errors
     /// [`LockLost`](crate::fs::ErrorKind::LockLost), or a refusal of the token.
     pub async fn give_back(&self, kept: &[(LockTarget, Coverage)]) -> Result<u64> {
-        self.core.give_back_locks(kept, Duration::MAX).await.map_err(Error::from)
+        self.core.masters.give_back_locks(kept, Duration::MAX).await.map_err(Error::from)
     }
 
     /// Answers a recall that does not wait: this lock is in use.
     pub async fn keep(&self, recall: u64, range: LockRange) {
-        self.core.keep_lock(recall, range).await;
+        self.core.masters.keep_lock(recall, range).await;
     }
 
     /// Calls `handle` with all present recalls whenever they change. Never returns.
     pub async fn follow_recalls(&self, mut handle: impl FnMut(Vec<HostRecall>)) {
-        let mut recalls: watch::Receiver<Vec<pb::LockRecall>> = self.core.lock_watch.recalls.subscribe();
+        let mut recalls: watch::Receiver<Vec<pb::LockRecall>> =
+            self.core.masters.lock_watch.recalls.subscribe();
         let parse = |recall: &pb::LockRecall| {
             let &pb::LockRecall { id, target, range, waits, token } = recall;
             Some(HostRecall {
@@ -154,17 +155,17 @@ impl HostLocks {
 
     /// Whether the session has locks, and may rely on them without asking.
     pub fn is_valid(&self) -> bool {
-        !self.core.sessions.locks_valid_for().is_zero()
+        !self.core.masters.sessions.locks_valid_for().is_zero()
     }
 
     /// Whether the session has locks, or has lost them.
     pub fn has_or_had_locks(&self) -> bool {
-        self.core.sessions.has_locks() || self.is_lost()
+        self.core.masters.sessions.has_locks() || self.is_lost()
     }
 
     /// Whether the session has ended with locks.
     pub fn is_lost(&self) -> bool {
-        self.core.sessions.check_not_lost().is_err()
+        self.core.masters.sessions.check_not_lost().is_err()
     }
 
     /// Fails if the session has ended with locks.
@@ -172,17 +173,17 @@ impl HostLocks {
     /// # Errors
     /// [`LockLost`](crate::fs::ErrorKind::LockLost).
     pub fn check_not_lost(&self) -> Result<()> {
-        self.core.sessions.check_not_lost().map_err(|cause| Error::from(cause).without_effect())
+        self.core.masters.sessions.check_not_lost().map_err(|cause| Error::from(cause).without_effect())
     }
 
     /// Waits until the session has ended with locks.
     pub async fn wait_until_lost(&self) {
-        self.core.sessions.wait_until_lost().await;
+        self.core.masters.sessions.wait_until_lost().await;
     }
 
     /// Allows changes again, in a new session. Drop all that was written before.
     pub fn start_over(&self) {
-        self.core.sessions.start_over();
+        self.core.masters.sessions.start_over();
     }
 
     /// Ends the session if it has locks. Those on the `saved` targets pass on at once, unless a change may still land. The others follow
@@ -190,8 +191,8 @@ impl HostLocks {
     pub async fn end(&self, saved: &[LockTarget]) {
         let core = &self.core;
         let saved = saved.get(..UNLOCKED_FILES_MAX).unwrap_or(saved);
-        if core.sessions.has_locks()
-            && let Err(error) = core.end_session_with_locks(saved, CLOSE_TIMEOUT).await
+        if core.masters.sessions.has_locks()
+            && let Err(error) = core.masters.end_session_with_locks(saved, CLOSE_TIMEOUT).await
         {
             tracing::warn!(%error, "can't give the locks back: other hosts get them after 33 seconds");
         }

@@ -111,7 +111,7 @@ impl TakeLock {
             let mut request = lock_request(target, range, self.wait.saturating_sub(waited), waited);
             let is_last = request.wait_ms == 0;
             request.name = format!("client {}/{}", host_name(), std::process::id());
-            let reply = match core.request_lock_in_any_session(request).await {
+            let reply = match core.masters.request_lock_in_any_session(request).await {
                 // A program that stands by must still be there after an outage.
                 Err(Cause::DeadlineExceeded { .. }) if is_queued && core.now().since(began) < self.wait => {
                     continue;
@@ -120,7 +120,7 @@ impl TakeLock {
             };
             is_queued = true;
             if let Some(grant) = reply.grant {
-                self.fs.core_of_id(target.file).observe_rev(grant.rev);
+                self.fs.core_of_id(target.file).masters.observe_rev(grant.rev);
                 return Ok(Lock {
                     fs,
                     held: Some(core.clone()),
@@ -182,11 +182,11 @@ impl Lock {
     }
     /// Whether the leader has confirmed the lock within the last 30 seconds, and it is not known to be lost. This asks no server.
     pub fn is_held(&self) -> bool {
-        !self.core.sessions.locks_valid_for().is_zero()
+        !self.core.masters.sessions.locks_valid_for().is_zero()
     }
     /// Waits until [`Lock::is_held`] is false: the lock is lost, or may be soon. The future does not keep the lock.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
-        let sessions = self.core.sessions.clone();
+        let sessions = self.core.masters.sessions.clone();
         async move {
             loop {
                 let left = sessions.locks_valid_for();
@@ -208,7 +208,7 @@ impl Lock {
         let (target, path) = (self.target, self.path.clone());
         // A task of its own finishes the release if this future is dropped.
         let releasing = tokio::spawn(async move {
-            run_change(&path, held.end_session_with_locks(&[target], held.timeout())).await
+            run_change(&path, held.masters.end_session_with_locks(&[target], held.timeout())).await
         });
         releasing.await.map_err(|error| Error::from(Cause::internal(error)))?
     }
@@ -219,12 +219,12 @@ impl Drop for Lock {
         let Some(held) = self.held.take() else { return };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             // Without a session the client stops watching, and the masters end the lock.
-            held.sessions.abandon();
+            held.masters.sessions.abandon();
             return;
         };
         let target = self.target;
         runtime.spawn(async move {
-            if let Err(error) = held.end_session_with_locks(&[target], held.timeout()).await {
+            if let Err(error) = held.masters.end_session_with_locks(&[target], held.timeout()).await {
                 tracing::debug!(%target, %error, "can't release a lock");
             }
         });

@@ -284,7 +284,7 @@ impl Records {
 
     /// Lists the files of the log: the current one, which has the log's name, and the rotated ones.
     async fn refresh_files(&mut self) -> Result<()> {
-        let cluster = self.fs.core().cluster;
+        let cluster = self.fs.core().masters.cluster;
         let found = list_files(&self.fs, &self.path).await?;
         if let Some(theirs) = self.bookmark.cluster.filter(|theirs| *theirs != cluster) {
             Box::pin(self.adopt_bookmark_of(theirs, &found)).await?;
@@ -304,7 +304,7 @@ impl Records {
     /// Continues in a copy of the log that the bookmark's cluster has, such as that of a standby. The ids of files mean nothing
     /// here, so files are recognised by their first records.
     async fn adopt_bookmark_of(&mut self, theirs: ClusterId, found: &[LogFile]) -> Result<()> {
-        let (cluster, known) = (self.fs.core().cluster, &self.bookmark.files);
+        let (cluster, known) = (self.fs.core().masters.cluster, &self.bookmark.files);
         let done = CreationOrder { id: EntryId::from_raw(u64::MAX), ..self.bookmark.done };
         let (mut files, mut is_copy) = (Vec::new(), known.iter().all(|part| part.first.is_none()));
         for LogFile { age, .. } in found.iter().filter(|file| file.is_current || file.age > done) {

@@ -32,10 +32,9 @@ impl Change {
         let Self { fs, at, changes, expected } = self;
         let condition = expected.map(ExpectedEntry::condition).transpose()?;
         let changes = &changes;
-        fs.change_in_group(
-            &at,
-            |core, at| async move { core.change_attributes(at, changes, condition).await },
-        )
+        fs.change_in_group(&at, |core, at| async move {
+            core.masters.change_attributes(at, changes, condition).await
+        })
         .await
     }
 }

@@ -76,7 +76,9 @@ impl Copy {
         let copy = |core: Arc<Core>, from: At, to: At| async move {
             match self.replaces {
                 true => self.replace_by_copy(&core, &from, &to).await,
-                false => Ok(core.snapshot(&from.to_string(), &to.to_string(), &*self.progress).await?.id),
+                false => {
+                    Ok(core.masters.snapshot(&from.to_string(), &to.to_string(), &*self.progress).await?.id)
+                }
             }
         };
         run_change(&self.to, self.fs.core().route_both(ends, copy)).await
@@ -86,13 +88,14 @@ impl Copy {
         let hidden = to.sibling(&expiring_name(core.environment.random.bits64()))?;
         let hidden_path = hidden.to_string();
         // The snapshot goes to a hidden name, so the target is unchanged whatever its outcome.
-        let copied = ignore_doubt(core.snapshot(&from.to_string(), &hidden_path, &*self.progress)).await;
+        let copied =
+            ignore_doubt(core.masters.snapshot(&from.to_string(), &hidden_path, &*self.progress)).await;
         let renamed = match copied {
-            Ok(_) => core.move_to(&hidden, to, MoveOptions::new().replace(true)).await,
+            Ok(_) => core.masters.move_to(&hidden, to, MoveOptions::new().replace(true)).await,
             Err(error) => Err(error),
         };
         // Its own `Watch` keeps the errors of the removal out of those of the copy.
-        let remove = core.remove(&hidden, RemoveOptions::new().recursive().forever());
+        let remove = core.masters.remove(&hidden, RemoveOptions::new().recursive().forever());
         if renamed.is_err()
             && let Err(error) = Watch::default().observe(remove).await
         {
@@ -130,7 +133,8 @@ impl Gfs {
     pub async fn copy_file(&self, file: EntryId, to: impl Into<At>) -> Result<Attributes> {
         let (from, to) = (At::from(file), to.into());
         let ends = Ends { source: &from, target: &to, replaces: false };
-        let copy = self.core().route_both(ends, |core, _, to| async move { core.copy_file(file, to).await });
+        let copy =
+            self.core().route_both(ends, |core, _, to| async move { core.masters.copy_file(file, to).await });
         run_change(&to.to_string(), copy).await
     }
 }

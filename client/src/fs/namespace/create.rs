@@ -180,8 +180,9 @@ impl Gfs {
         let file = file.into();
         let name = name.into();
         let ends = Ends { source: &file, target: &name, replaces: false };
-        let link =
-            self.core().route_both(ends, |core, file, name| async move { core.hard_link(file, name).await });
+        let link = self
+            .core()
+            .route_both(ends, |core, file, name| async move { core.masters.hard_link(file, name).await });
         run_change(&name.to_string(), link).await
     }
 
@@ -192,7 +193,8 @@ impl Gfs {
     pub async fn make(&self, at: impl Into<At>, new: New) -> Result<Attributes> {
         let at = at.into();
         let new = &new;
-        self.change_in_group(&at, |core, at| async move { core.make_entry(at, new.clone()).await }).await
+        self.change_in_group(&at, |core, at| async move { core.masters.make_entry(at, new.clone()).await })
+            .await
     }
 
     /// Explains why a file could be neither opened nor created. The usual cause is a dangling symbolic link.

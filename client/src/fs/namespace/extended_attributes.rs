@@ -36,7 +36,7 @@ impl SetExtended {
         let Self { fs, at, name, value, replace } = self;
         let (name, value) = (&name, &value.0);
         fs.change_in_group(&at, |core, at| async move {
-            core.set_extended(at, name, value.clone(), replace).await
+            core.masters.set_extended(at, name, value.clone(), replace).await
         })
         .await
     }
@@ -50,7 +50,7 @@ impl Gfs {
     /// [`NotFound`](crate::fs::ErrorKind::NotFound).
     pub async fn extended(&self, at: impl Into<At>) -> Result<BTreeMap<String, Bytes>> {
         let at = at.into();
-        self.read_in_group(&at, |core, at| async move { core.extended_attributes(at).await }).await
+        self.read_in_group(&at, |core, at| async move { core.masters.extended_attributes(at).await }).await
     }
     /// The value of one extended attribute; `None` if the entry does not have it.
     ///
@@ -58,7 +58,7 @@ impl Gfs {
     /// [`NotFound`](crate::fs::ErrorKind::NotFound) if there is no such entry.
     pub async fn extended_value(&self, at: impl Into<At>, name: &str) -> Result<Option<Bytes>> {
         let at = at.into();
-        self.read_in_group(&at, |core, at| async move { core.extended_value(at, name).await }).await
+        self.read_in_group(&at, |core, at| async move { core.masters.extended_value(at, name).await }).await
     }
     /// Sets an extended attribute, for example `user.owner`.
     ///
@@ -84,6 +84,7 @@ impl Gfs {
     /// [`NotFound`](crate::fs::ErrorKind::NotFound) if the entry has no such attribute.
     pub async fn remove_extended(&self, at: impl Into<At>, name: &str) -> Result<Attributes> {
         let at = at.into();
-        self.change_in_group(&at, |core, at| async move { core.remove_extended(at, name).await }).await
+        self.change_in_group(&at, |core, at| async move { core.masters.remove_extended(at, name).await })
+            .await
     }
 }

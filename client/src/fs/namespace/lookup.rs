@@ -12,7 +12,7 @@ impl Gfs {
     /// [`NotFound`](ErrorKind::NotFound).
     pub async fn attributes(&self, at: impl Into<At>) -> Result<Attributes> {
         let at = at.into();
-        self.read_in_group(&at, |core, at| async move { core.attributes(at).await }).await
+        self.read_in_group(&at, |core, at| async move { core.masters.attributes(at).await }).await
     }
     /// The attributes of an entry with up to four of its extended ones, in one request to a master.
     ///
@@ -20,8 +20,11 @@ impl Gfs {
     /// [`NotFound`](ErrorKind::NotFound).
     pub async fn attributes_with_extended(&self, at: impl Into<At>, names: &[&str]) -> Result<Attributes> {
         let at = at.into();
-        self.read_in_group(&at, |core, at| async move { core.attributes_with_extended(at, names).await })
-            .await
+        self.read_in_group(
+            &at,
+            |core, at| async move { core.masters.attributes_with_extended(at, names).await },
+        )
+        .await
     }
     /// Whether anything has this name. A symbolic link exists also if it leads nowhere.
     ///

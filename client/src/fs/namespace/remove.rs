@@ -69,7 +69,7 @@ impl Remove {
             options = options.only_if(seen.condition()?);
         }
         let remove = |core: Arc<Core>, at: At| async move {
-            core.remove_with_timeout(&at, options, core.timeout()).await
+            core.masters.remove_with_timeout(&at, options, core.timeout()).await
         };
         match fs.change_in_group(&at, remove).await {
             Err(error) if error.version_rule() == Some(VersionRule::WholeTree) => {
@@ -88,7 +88,7 @@ impl_into_future!(Remove -> ());
 /// Removes a tree so that each of its files becomes an old version. The caller has just been refused the whole tree.
 async fn remove_file_by_file(fs: &Gfs, top: &At) -> Result<()> {
     let remove = |at: At| async move {
-        let once = |core: Arc<Core>, at| async move { core.remove(at, RemoveOptions::new()).await };
+        let once = |core: Arc<Core>, at| async move { core.masters.remove(at, RemoveOptions::new()).await };
         match fs.change_in_group(&at, once).await {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             removed => removed.map_err(|error| error.named(&top.to_string())),
@@ -133,7 +133,8 @@ impl Gfs {
     /// # Errors
     /// [`NotFound`](crate::fs::ErrorKind::NotFound) if it is not in the trash.
     pub async fn remove_from_trash(&self, id: EntryId) -> Result<()> {
-        let remove = |core: Arc<Core>, _| async move { core.remove_from_trash(id, core.timeout()).await };
+        let remove =
+            |core: Arc<Core>, _| async move { core.masters.remove_from_trash(id, core.timeout()).await };
         run_change("", self.core().route(&id.into(), Effect::Changes, remove)).await
     }
 }

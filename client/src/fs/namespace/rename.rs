@@ -105,9 +105,9 @@ impl Gfs {
 
     async fn move_entry(&self, from: &At, to: &At, options: &MoveOptions) -> Result<Attributes> {
         let ends = Ends { source: from, target: to, replaces: options.replace };
-        let moved = self
-            .core()
-            .route_both(ends, |core, from, to| async move { core.move_to(from, to, options.clone()).await });
+        let moved = self.core().route_both(ends, |core, from, to| async move {
+            core.masters.move_to(from, to, options.clone()).await
+        });
         run_change(&from.to_string(), moved).await
     }
 }

@@ -28,7 +28,10 @@ impl LookUpVersion {
     async fn run(self) -> Result<FileVersion> {
         let request = &self.request;
         self.fs
-            .read_in_group(&self.at, |core, at| async move { core.look_up_version(at, request).await })
+            .read_in_group(
+                &self.at,
+                |core, at| async move { core.masters.look_up_version(at, request).await },
+            )
             .await
     }
 }
@@ -108,9 +111,9 @@ impl OldVersions {
 
     async fn next_page(&mut self) -> Result<VersionPage> {
         let request = &self.request;
-        let list = self
-            .fs
-            .read_in_group(&self.at, |core, at| async move { core.list_versions(at, request.clone()).await });
+        let list = self.fs.read_in_group(&self.at, |core, at| async move {
+            core.masters.list_versions(at, request.clone()).await
+        });
         let (page, next) = list.await?;
         self.request = next;
         Ok(page)
@@ -154,7 +157,10 @@ impl RemoveVersion {
     async fn run(self) -> Result<()> {
         let request = &self.request;
         self.fs
-            .change_in_group(&self.at, |core, at| async move { core.remove_version(at, request).await })
+            .change_in_group(
+                &self.at,
+                |core, at| async move { core.masters.remove_version(at, request).await },
+            )
             .await
     }
 }
@@ -193,7 +199,9 @@ impl Retain {
     }
     async fn run(self) -> Result<Attributes> {
         let request = &self.request;
-        self.fs.change_in_group(&self.at, |core, at| async move { core.retain(at, request).await }).await
+        self.fs
+            .change_in_group(&self.at, |core, at| async move { core.masters.retain(at, request).await })
+            .await
     }
 }
 impl_into_future!(Retain -> Attributes);
@@ -263,7 +271,11 @@ impl Gfs {
     }
 
     async fn configure_versions(&self, at: At, request: &pb::ConfigureVersionsRequest) -> Result<Attributes> {
-        self.change_in_group(&at, |core, at| async move { core.configure_versions(at, request).await }).await
+        self.change_in_group(
+            &at,
+            |core, at| async move { core.masters.configure_versions(at, request).await },
+        )
+        .await
     }
 
     /// One version of a path, or with `None` the latest: the current file, or the marker that has deleted it. The
@@ -312,7 +324,7 @@ impl Gfs {
     /// # Errors
     /// [`InvalidInput`](ErrorKind::InvalidInput) if no directory above the path has versions.
     pub async fn mark_deleted(&self, at: impl Into<At>) -> Result<VersionId> {
-        self.change_in_group(&at.into(), |core, at| async move { core.mark_deleted(at).await }).await
+        self.change_in_group(&at.into(), |core, at| async move { core.masters.mark_deleted(at).await }).await
     }
 
     /// Removes one version of a path: a file goes to the trash. If it was the latest version, the next one takes its place in
@@ -340,8 +352,11 @@ impl Gfs {
         version: impl Into<Option<VersionId>>,
     ) -> Result<Attributes> {
         let version = version.into();
-        self.change_in_group(&at.into(), |core, at| async move { core.restore_version(at, version).await })
-            .await
+        self.change_in_group(
+            &at.into(),
+            |core, at| async move { core.masters.restore_version(at, version).await },
+        )
+        .await
     }
 
     /// Sets the retention or the legal hold of a file in a locked directory. A new file takes both from its

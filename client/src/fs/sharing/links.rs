@@ -88,7 +88,7 @@ impl Share {
                 key: self.key.clone(),
             };
             let ask = |master: Master| async move { master.sharing().add_link(request.clone()).await };
-            let reply = self.fs.core().ask_upgraded_leader(ask).await?;
+            let reply = self.fs.core().masters.ask_upgraded_leader(ask).await?;
             let authority = reply.contact.unwrap_or_default().authorities.pop();
             let authority = authority.ok_or_else(|| Cause::internal("the masters have named no CA"))?;
             let link = ShareLink::from_wire(reply.link.unwrap_or_default());
@@ -121,7 +121,7 @@ impl Gfs {
             loop {
                 let asked = &request;
                 let ask = |master: Master| async move { master.sharing().list_links(asked.clone()).await };
-                let page = self.core().ask_upgraded_leader(ask).await?;
+                let page = self.core().masters.ask_upgraded_leader(ask).await?;
                 links.extend(page.links.into_iter().map(ShareLink::from_wire));
                 if page.next <= request.after {
                     links.sort_by(|one, other| (&one.path, one.created).cmp(&(&other.path, other.created)));
@@ -141,6 +141,6 @@ impl Gfs {
         let ask = |master: Master| async move {
             master.sharing().revoke_link(pb::RevokeLinkRequest { id: id.to_owned() }).await
         };
-        run_change("", self.core().ask_upgraded_leader(ask)).await.map(drop)
+        run_change("", self.core().masters.ask_upgraded_leader(ask)).await.map(drop)
     }
 }

@@ -5,7 +5,7 @@ use gfs_types::access::{PRIVATE_ATTRIBUTE, PRIVATE_ON};
 use gfs_types::pb;
 
 use crate::fs::{At, Gfs, Result, User};
-use crate::state::core::unimplemented_to_not_upgraded;
+use crate::state::master_group::unimplemented_to_not_upgraded;
 
 /// What the masters let a user do with a file or directory, as long as the user's token is valid.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,7 +35,7 @@ impl Gfs {
                 let request = pb::SetPrivateRequest { request: Some(id), at: Some(at.clone()), is_private };
                 unimplemented_to_not_upgraded(master.sharing().set_private(request).await)
             };
-            core.change_and_observe(core.timeout(), set).await
+            core.masters.change_and_observe(core.timeout(), set).await
         })
         .await
     }
@@ -76,7 +76,7 @@ impl Gfs {
                 let request = &pb::ListUserAccessRequest { at, after, only: only.to_owned() };
                 let ask =
                     |master: Master| async move { master.sharing().list_user_access(request.clone()).await };
-                let page = core.ask_upgraded_leader(ask).await?;
+                let page = core.masters.ask_upgraded_leader(ask).await?;
                 let is_last = !page.more || page.users.is_empty();
                 all.extend(page.users.into_iter().map(
                     |pb::UserAccess { user, may_read, may_enter, reason }| UserAccess {

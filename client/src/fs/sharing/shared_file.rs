@@ -50,7 +50,7 @@ impl SharedFile {
             let core = connect_with_link(&masters, Options { patience, ..Options::default() }, link).await?;
             let ask =
                 |master: Master| async move { master.sharing().open_link(pb::OpenLinkRequest {}).await };
-            let about = core.ask_upgraded_leader(ask).await?;
+            let about = core.masters.ask_upgraded_leader(ask).await?;
             let file = OpenFile::by_id(&core, EntryId::from_raw(about.file));
             if about.length > 0 {
                 core.locate_chunks(&file.state, ChunkIndex::default(), patience).await?;
