@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use gfs_transport::leader::Master;
 use gfs_types::access::expiry::{to_system_time, to_unix_ms};
 use gfs_types::access::{Invitation, Monitors, Token};
 use gfs_types::id::ServerId;
@@ -12,7 +11,8 @@ use gfs_types::time::UnixMs;
 use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
-use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
+use crate::state::master_group::MasterGroup;
+use crate::state::rpc::rpc;
 use crate::tree::route::Effect;
 use crate::values::address::{At, parse_path};
 
@@ -299,23 +299,10 @@ fn request_with(user: pb::UserRecord) -> pb::PutUserRequest {
     }
 }
 
-/// Sends a request of the service `Access`.
-macro_rules! ask {
-    ($core:ident.$call:ident($request:expr)) => {{
-        let request = &$request;
-        $core
-            .ask_leader($core.timeout(), move |master: Master| {
-                let request = Clone::clone(request);
-                async move { unimplemented_to_not_upgraded(master.access().$call(request).await) }
-            })
-            .await
-    }};
-}
-
 impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn identify(&self, request: pb::IdentifyRequest) -> Result<pb::IdentifyReply> {
-        match ask!(self.identify(request)) {
+        match self.ask_upgraded_leader(rpc!(access.identify(request))).await {
             // Masters that are too old for this call have no access control: report an unsecured cluster.
             Err(Error::NotUpgraded { .. }) => Ok(pb::IdentifyReply::default()),
             answer => answer,
@@ -343,12 +330,13 @@ impl MasterGroup {
     pub(crate) async fn certify_https(&self, public_key: &[u8], names: &[String]) -> Result<Vec<Vec<u8>>> {
         let request =
             pb::CertifyHttpsRequest { public_key: public_key.to_vec().into(), names: names.to_vec() };
-        Ok(ask!(self.certify_https(request))?.chain.into_iter().map(Vec::from).collect())
+        let reply = self.ask_upgraded_leader(rpc!(access.certify_https(request))).await?;
+        Ok(reply.chain.into_iter().map(Vec::from).collect())
     }
 
     #[gfs_transport::boxed]
     pub(crate) async fn access_status(&self) -> Result<AccessStatus> {
-        let reply = ask!(self.status(pb::AccessStatusRequest {}))?;
+        let reply = self.ask_upgraded_leader(rpc!(access.status(pb::AccessStatusRequest {}))).await?;
         let servers = reply.servers.into_iter().map(|server| ServerAccess {
             name: server.name,
             address: server.address,
@@ -376,9 +364,8 @@ impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn prepare_access(&self, proof: &[u8], servers: &[ServerId]) -> Result<()> {
         let servers = servers.iter().map(|server| server.raw()).collect();
-        let reply = ask!(self.prepare(pb::PrepareAccessRequest { proof: proof.to_vec().into(), servers }))?;
-        self.observe_rev(reply.rev);
-        Ok(())
+        let request = pb::PrepareAccessRequest { proof: proof.to_vec().into(), servers };
+        self.change_setting(rpc!(access.prepare(request))).await
     }
 
     #[gfs_transport::boxed]
@@ -386,10 +373,7 @@ impl MasterGroup {
         if matches!(change, AccessChange::ShareLinks(_)) {
             // Older masters would call the change a mistake. They don't know this call either.
             let probe = &pb::ListLinksRequest { path: "/.gfs".to_owned(), ..Default::default() };
-            self.ask_upgraded_leader(|master: Master| async move {
-                master.sharing().list_links(probe.clone()).await
-            })
-            .await?;
+            self.ask_upgraded_leader(rpc!(sharing.list_links(probe))).await?;
         }
         let lock_out_clients = matches!(
             change,
@@ -411,10 +395,8 @@ impl MasterGroup {
             AccessChange::RenewAuthority => (Change::RenewAuthority(true), false),
             AccessChange::FinishRenewal { anyway } => (Change::FinishRenewal(true), anyway),
         };
-        let reply =
-            ask!(self.change(pb::ChangeAccessRequest { change: Some(change), anyway, lock_out_clients }))?;
-        self.observe_rev(reply.rev);
-        Ok(())
+        let request = pb::ChangeAccessRequest { change: Some(change), anyway, lock_out_clients };
+        self.change_setting(rpc!(access.change(request))).await
     }
 
     async fn disable_if_wanted(&self, user: &User) -> Result<()> {
@@ -431,8 +413,7 @@ impl MasterGroup {
 
     #[gfs_transport::boxed]
     async fn send_disable_user(&self, request: pb::DisableUserRequest) -> Result<()> {
-        self.observe_rev(ask!(self.disable_user(request))?.rev);
-        Ok(())
+        self.change_setting(rpc!(access.disable_user(request))).await
     }
 
     /// Stores a user. The token is made here, so the masters see only its hash, and a retry is harmless.
@@ -440,7 +421,8 @@ impl MasterGroup {
     async fn put_user(&self, request: pb::PutUserRequest) -> Result<Token> {
         let token = Token::generate()?;
         let token_hash = token.hash().to_bytes();
-        let reply = ask!(self.put_user(pb::PutUserRequest { token_hash, ..request }))?;
+        let request = pb::PutUserRequest { token_hash, ..request };
+        let reply = self.ask_upgraded_leader(rpc!(access.put_user(request))).await?;
         self.observe_rev(reply.rev);
         Ok(token.with_contact(&reply.contact.unwrap_or_default()))
     }
@@ -448,16 +430,14 @@ impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn renew_user(&self, name: &str, expires: Option<SystemTime>) -> Result<()> {
         let expires_ms = expires.map(|date| to_unix_ms(date).raw());
-        let reply = ask!(self.renew_user(pb::RenewUserRequest { name: name.to_owned(), expires_ms }))?;
-        self.observe_rev(reply.rev);
-        Ok(())
+        let request = pb::RenewUserRequest { name: name.to_owned(), expires_ms };
+        self.change_setting(rpc!(access.renew_user(request))).await
     }
 
     #[gfs_transport::boxed]
     pub(crate) async fn remove_user(&self, name: &str) -> Result<()> {
-        let reply = ask!(self.remove_user(pb::RemoveUserRequest { name: name.to_owned() }))?;
-        self.observe_rev(reply.rev);
-        Ok(())
+        let request = pb::RemoveUserRequest { name: name.to_owned() };
+        self.change_setting(rpc!(access.remove_user(request))).await
     }
 
     #[gfs_transport::boxed]
@@ -465,7 +445,8 @@ impl MasterGroup {
         let mut users: Vec<User> = Vec::new();
         loop {
             let after = users.last().map(|user| user.name.clone()).unwrap_or_default();
-            let page = ask!(self.list_users(pb::ListUsersRequest { after }))?;
+            let request = pb::ListUsersRequest { after };
+            let page = self.ask_upgraded_leader(rpc!(access.list_users(request))).await?;
             let is_last = !page.more || page.users.is_empty();
             users.extend(page.users.into_iter().map(User::from_wire));
             if is_last {
@@ -486,16 +467,16 @@ impl MasterGroup {
     async fn invite(&self, request: pb::InviteRequest) -> Result<(Invitation, Duration)> {
         let invitation = Invitation::generate()?;
         let secret_hash = invitation.hash().to_bytes();
-        let reply = ask!(self.invite(pb::InviteRequest { secret_hash, ..request }))?;
+        let request = pb::InviteRequest { secret_hash, ..request };
+        let reply = self.ask_upgraded_leader(rpc!(access.invite(request))).await?;
         let invitation = invitation.with_contact(&reply.contact.unwrap_or_default());
         Ok((invitation, Duration::from_millis(reply.expires_in_ms)))
     }
 
     #[gfs_transport::boxed]
     pub(crate) async fn revoke_server(&self, server: ServerId) -> Result<()> {
-        let reply = ask!(self.revoke(pb::RevokeServerRequest { server: server.raw() }))?;
-        self.observe_rev(reply.rev);
-        Ok(())
+        let request = pb::RevokeServerRequest { server: server.raw() };
+        self.change_setting(rpc!(access.revoke(request))).await
     }
 }
 
@@ -516,8 +497,8 @@ impl Core {
     pub(crate) async fn update_user(self: &Arc<Self>, user: &User) -> Result<()> {
         let record = self.record_of(user).await?;
         self.masters.disable_if_wanted(user).await?;
-        let masters = &self.masters;
-        masters.observe_rev(ask!(masters.update_user(pb::UpdateUserRequest { user: Some(record) }))?.rev);
+        let request = pb::UpdateUserRequest { user: Some(record) };
+        self.masters.change_setting(rpc!(access.update_user(request))).await?;
         if user.is_disabled { Ok(()) } else { self.masters.enable_user(&user.name).await }
     }
 

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use futures::FutureExt;
-use gfs_transport::leader::Master;
 use gfs_types::{Result, pb};
 
-use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
+use crate::state::master_group::MasterGroup;
+use crate::state::rpc::rpc;
 
 /// How often the leader is asked how far a comparison is.
 const POLL_PERIOD: Duration = Duration::from_millis(200);
@@ -16,10 +15,7 @@ const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
 impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn check_status(&self) -> Result<pb::CheckStatus> {
-        self.ask_upgraded_leader(|master: Master| async move {
-            master.checks().status(pb::CheckStatusRequest {}).await
-        })
-        .await
+        self.ask_upgraded_leader(rpc!(checks.status(pb::CheckStatusRequest {}))).await
     }
 
     /// `add_rows` gets the number of rows that were compared since its last call.
@@ -31,8 +27,7 @@ impl MasterGroup {
         let mut rows = 0;
         let mut request = pb::CompareAllRequest { ticket: 0 };
         loop {
-            let ask = move |master: Master| async move { master.checks().compare_all(request).await };
-            let comparison = self.ask_upgraded_leader(ask).await?;
+            let comparison = self.ask_upgraded_leader(rpc!(checks.compare_all(request))).await?;
             // After a failover the comparison restarts, so its count of rows can fall.
             add_rows(comparison.rows.saturating_sub(rows));
             rows = rows.max(comparison.rows);
@@ -47,22 +42,19 @@ impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn set_deletions(&self, allowed: bool) -> Result<()> {
         let request = pb::SetDeletionsRequest { allowed };
-        self.change_setting(move |master| async move { master.checks().set_deletions(request).await }).await
+        self.change_setting(rpc!(checks.set_deletions(request))).await
     }
 
     #[gfs_transport::boxed]
     pub(crate) async fn set_backup_period(&self, period: Duration) -> Result<()> {
         let request =
             pb::SetBackupPeriodRequest { period_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX) };
-        self.change_setting(move |master| async move { master.checks().set_backup_period(request).await })
-            .await
+        self.change_setting(rpc!(checks.set_backup_period(request))).await
     }
 
     #[gfs_transport::boxed]
     pub(crate) async fn note_backup(&self) -> Result<()> {
-        let ask = |master: Master| async move {
-            master.checks().note_backup(pb::NoteBackupRequest {}).map(unimplemented_to_not_upgraded).await
-        };
-        self.ask_leader(self.timeout().min(NOTE_TIMEOUT), ask).await.map(drop)
+        let ask = rpc!(checks.note_backup(pb::NoteBackupRequest {}));
+        self.ask_upgraded_leader_within(self.timeout().min(NOTE_TIMEOUT), ask).await.map(drop)
     }
 }

@@ -1,11 +1,11 @@
 //! Checks the replicas of chunks, and accepts a partial replica after a loss (docs/develop/decisions/0020).
 
-use gfs_transport::leader::Master;
 use gfs_types::coding::Code;
 use gfs_types::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 use gfs_types::{Error, Result, pb};
 
 use crate::state::master_group::MasterGroup;
+use crate::state::rpc::{change_rpc, rpc};
 
 /// Number of chunks on one page. Most files have fewer.
 const PAGE_CHUNKS: u32 = 1024;
@@ -28,8 +28,7 @@ impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn check_chunks(&self, file: EntryId, first: u32) -> Result<pb::CheckChunksReply> {
         let request = pb::CheckChunksRequest { file: file.raw(), first, count: PAGE_CHUNKS };
-        let ask = move |mut master: Master| async move { master.check_chunks(request).await };
-        let reply = self.ask_leader(self.timeout(), ask).await?;
+        let reply = self.ask_leader(self.timeout(), rpc!(check_chunks(request))).await?;
         self.observe_rev(reply.rev);
         Ok(reply)
     }
@@ -41,24 +40,14 @@ impl MasterGroup {
         after: Option<pb::SurveyCursor>,
     ) -> Result<pb::SurveyReply> {
         let request = pb::SurveyRequest { directory: directory.raw(), after };
-        let ask = move |master: Master| async move { master.servers().survey(request).await };
-        let reply = self.ask_upgraded_leader(ask).await?;
+        let reply = self.ask_upgraded_leader(rpc!(servers.survey(request))).await?;
         self.observe_rev(reply.rev);
         Ok(reply)
     }
 
     #[gfs_transport::boxed]
-    pub(crate) async fn inspect_chunk(&self, handle: ChunkHandle) -> Result<pb::CheckedChunk> {
-        Ok(self
-            .chunk_pieces(pb::InspectChunkRequest { handle: handle.raw(), only_reports: false })
-            .await?
-            .chunk)
-    }
-
-    #[gfs_transport::boxed]
     pub(crate) async fn chunk_pieces(&self, request: pb::InspectChunkRequest) -> Result<ChunkPieces> {
-        let ask = move |mut master: Master| async move { master.inspect_chunk(request).await };
-        let reply = self.ask_leader(self.timeout(), ask).await?;
+        let reply = self.ask_leader(self.timeout(), rpc!(inspect_chunk(request))).await?;
         self.observe_rev(reply.rev);
         let chunk = reply.chunk.ok_or_else(|| Error::internal("a master's answer lacks the chunk"))?;
         let mut shards = vec![None; chunk.replicas.len().saturating_sub(reply.shards.len())];
@@ -73,11 +62,8 @@ impl MasterGroup {
 
     #[gfs_transport::boxed]
     pub(crate) async fn set_min_replicas(&self, replicas: u32) -> Result<()> {
-        let change = |mut master: Master, request| {
-            let message = pb::SetMinReplicasRequest { request: Some(request), replicas };
-            async move { master.set_min_replicas(message).await }
-        };
-        self.change_and_observe(self.timeout(), change).await
+        let request = pb::SetMinReplicasRequest { request: None, replicas };
+        self.change_and_observe(self.timeout(), change_rpc!(set_min_replicas(request))).await
     }
 
     #[gfs_transport::boxed]
@@ -88,18 +74,14 @@ impl MasterGroup {
         server: ServerId,
         given_up: &[ServerId],
     ) -> Result<ChunkVersion> {
-        let given_up: Vec<u64> = given_up.iter().map(|server| server.raw()).collect();
-        let change = |mut master: Master, request| {
-            let message = pb::AcceptReplicaRequest {
-                request: Some(request),
-                handle: handle.raw(),
-                version: version.raw(),
-                server: server.raw(),
-                given_up: given_up.clone(),
-            };
-            async move { master.accept_replica(message).await }
+        let request = pb::AcceptReplicaRequest {
+            request: None,
+            handle: handle.raw(),
+            version: version.raw(),
+            server: server.raw(),
+            given_up: given_up.iter().map(|server| server.raw()).collect(),
         };
-        let reply = self.sessions.change_once(self.timeout(), change).await?;
+        let reply = self.sessions.change_once(self.timeout(), change_rpc!(accept_replica(request))).await?;
         self.observe_rev(reply.rev);
         Ok(ChunkVersion::from_raw(reply.version))
     }

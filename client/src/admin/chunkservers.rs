@@ -7,6 +7,7 @@ use gfs_types::id::{EntryId, ServerId};
 use gfs_types::{Error, Result, pb};
 
 use crate::state::master_group::MasterGroup;
+use crate::state::rpc::rpc;
 use crate::state::session::Answer;
 
 /// A chunkserver in the cluster's list.
@@ -121,8 +122,7 @@ impl MasterGroup {
 
     #[gfs_transport::boxed]
     pub(crate) async fn list_servers(&self) -> Result<Vec<ListedServer>> {
-        let ask = |master: Master| async move { master.servers().list(pb::ListServersRequest {}).await };
-        let reply = self.ask_upgraded_leader(ask).await?;
+        let reply = self.ask_upgraded_leader(rpc!(servers.list(pb::ListServersRequest {}))).await?;
         self.observe_rev(reply.rev);
         let listed = |server: pb::ListedServer| {
             let status =
@@ -139,7 +139,7 @@ impl MasterGroup {
 
     pub(crate) async fn drain_server(&self, server: ServerId, cancel: bool) -> Result<()> {
         let request = pb::DrainRequest { server: server.raw(), cancel };
-        self.change_setting(move |master| async move { master.servers().drain(request).await }).await
+        self.change_setting(rpc!(servers.drain(request))).await
     }
 
     /// Returns the directories of the disks that have taken the order. Repeating it does no harm.
@@ -155,29 +155,24 @@ impl MasterGroup {
             directory: directory.to_owned(),
             action: action.into(),
         };
-        let ask = |master: Master| {
-            let request = request.clone();
-            async move { master.servers().order_disks(request).await }
-        };
-        Ok(self.ask_upgraded_leader(ask).await?.directories)
+        Ok(self.ask_upgraded_leader(rpc!(servers.order_disks(request))).await?.directories)
     }
 
     pub(crate) async fn maintain_server(&self, server: ServerId, duration: Duration) -> Result<()> {
         let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let request = pb::MaintainRequest { server: server.raw(), duration_ms };
-        self.change_setting(move |master| async move { master.servers().maintain(request).await }).await
+        self.change_setting(rpc!(servers.maintain(request))).await
     }
 
     pub(crate) async fn set_lost_after(&self, time: Duration) -> Result<()> {
         let lost_after_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let request = pb::SetLostAfterRequest { lost_after_ms };
-        self.change_setting(move |master| async move { master.servers().set_lost_after(request).await }).await
+        self.change_setting(rpc!(servers.set_lost_after(request))).await
     }
 
     pub(crate) async fn set_repair_rate(&self, bytes_per_second: u64) -> Result<()> {
         let request = pb::SetRepairRateRequest { bytes_per_second };
-        self.change_setting(move |master| async move { master.servers().set_repair_rate(request).await })
-            .await
+        self.change_setting(rpc!(servers.set_repair_rate(request))).await
     }
 
     #[gfs_transport::boxed]
@@ -204,11 +199,7 @@ impl MasterGroup {
     }
 
     async fn check_stop_page(&self, request: pb::CheckStopRequest) -> Result<(StopCheck, Option<u64>)> {
-        let ask = |master: Master| {
-            let request = request.clone();
-            async move { master.servers().check_stop(request).await }
-        };
-        let reply = self.ask_upgraded_leader(ask).await?;
+        let reply = self.ask_upgraded_leader(rpc!(servers.check_stop(request))).await?;
         self.observe_rev(reply.rev);
         let file = |file: pb::AffectedFile| AffectedFile {
             id: EntryId::from_raw(file.id),

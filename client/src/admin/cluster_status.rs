@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use gfs_transport::leader::Master;
 use gfs_types::disk::Disk;
 use gfs_types::id::{ChunkHandle, EntryId, MasterId, ServerId};
@@ -12,6 +13,8 @@ use tonic::{Code, Response, Status};
 
 use crate::admin::chunkservers::Drain;
 use crate::state::master_group::MasterGroup;
+use crate::state::rpc::rpc;
+use crate::state::session::Answer;
 use crate::values::entry::Server;
 
 /// Number of chunks on one page. Most files have fewer.
@@ -271,9 +274,7 @@ impl From<ClusterStatusReply> for ClusterDetails {
 }
 
 /// Converts the answer of a call that older masters don't know. Their refusal becomes `None`.
-pub(super) fn none_if_unimplemented<T>(
-    answer: Result<Response<T>, Status>,
-) -> Result<Response<Option<T>>, Status> {
+fn none_if_unimplemented<T>(answer: Result<Response<T>, Status>) -> Result<Response<Option<T>>, Status> {
     match answer {
         Ok(reply) => Ok(Response::new(Some(reply.into_inner()))),
         Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
@@ -282,18 +283,24 @@ pub(super) fn none_if_unimplemented<T>(
 }
 
 impl MasterGroup {
+    /// Sends the leader a read-only request. `None` if the leader is too old to know it.
+    pub(super) fn ask_leader_if_known<T: Send, F: Answer<T>>(
+        &self,
+        timeout: Duration,
+        call: impl Fn(Master) -> F + Send + Sync,
+    ) -> impl Future<Output = Result<Option<T>>> {
+        self.ask_leader(timeout, move |master| call(master).map(none_if_unimplemented))
+    }
     #[gfs_transport::boxed]
     pub(crate) async fn disk_free(&self) -> Result<Vec<ServerStatus>> {
-        let ask = |mut master: Master| async move { master.disk_free(pb::DiskFreeRequest {}).await };
-        let reply = self.ask_leader(self.timeout(), ask).await?;
+        let reply = self.ask_leader(self.timeout(), rpc!(disk_free(pb::DiskFreeRequest {}))).await?;
         self.observe_rev(reply.rev);
         Ok(reply.servers)
     }
     #[gfs_transport::boxed]
     pub(crate) async fn cluster_status(&self) -> Result<ClusterStatusReply> {
-        let ask =
-            |mut master: Master| async move { master.cluster_status(pb::ClusterStatusRequest {}).await };
-        let reply = self.ask_leader(self.timeout(), ask).await?;
+        let reply =
+            self.ask_leader(self.timeout(), rpc!(cluster_status(pb::ClusterStatusRequest {}))).await?;
         self.observe_rev(reply.rev);
         Ok(reply)
     }
@@ -303,10 +310,8 @@ impl MasterGroup {
 
     #[gfs_transport::boxed]
     pub(crate) async fn cluster_details(&self) -> Result<ClusterDetails> {
-        let ask = |mut master: Master| async move {
-            none_if_unimplemented(master.cluster_details(pb::ClusterDetailsRequest {}).await)
-        };
-        let details = match self.ask_leader(self.timeout(), ask).await? {
+        let ask = rpc!(cluster_details(pb::ClusterDetailsRequest {}));
+        let details = match self.ask_leader_if_known(self.timeout(), ask).await? {
             Some(reply) => ClusterDetails::new(reply)?,
             None => ClusterDetails::from(self.cluster_status().await?),
         };
@@ -355,10 +360,8 @@ impl MasterGroup {
         let mut first = 0;
         loop {
             let request = pb::MisplacedChunksRequest { file: file.raw(), first, count: PAGE_CHUNKS };
-            let ask = move |mut master: Master| async move {
-                none_if_unimplemented(master.misplaced_chunks(request).await)
-            };
-            let Some(reply) = self.ask_leader(self.timeout(), ask).await? else { return Ok(found) };
+            let ask = rpc!(misplaced_chunks(request));
+            let Some(reply) = self.ask_leader_if_known(self.timeout(), ask).await? else { return Ok(found) };
             self.observe_rev(reply.rev);
             found.extend(reply.chunks.into_iter().map(|chunk| MisplacedChunk {
                 index: chunk.index,
@@ -375,8 +378,7 @@ impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn forget_server(&self, server: ServerId, give_up: bool) -> Result<()> {
         let request = pb::ForgetServerRequest { server: server.raw(), give_up };
-        let ask = move |mut master: Master| async move { master.forget_server(request).await };
-        let reply = self.ask_leader(self.timeout(), ask).await?;
+        let reply = self.ask_leader(self.timeout(), rpc!(forget_server(request))).await?;
         self.observe_rev(reply.rev);
         Ok(())
     }

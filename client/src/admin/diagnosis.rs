@@ -12,6 +12,7 @@ use gfs_types::volume::Volume;
 use gfs_types::{Error, Result, Retry, pb};
 
 use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
+use crate::state::rpc::rpc;
 
 /// How many masters are tried as the relay of one question.
 const RELAYS_MAX: usize = 3;
@@ -85,8 +86,7 @@ impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn explain(&self, file: EntryId, first: u32) -> Result<pb::Explanation> {
         let request = pb::ExplainRequest { file: file.raw(), first };
-        self.ask_upgraded_leader(|master: Master| async move { master.diagnosis().explain(request).await })
-            .await
+        self.ask_upgraded_leader(rpc!(diagnosis.explain(request))).await
     }
 
     #[gfs_transport::boxed]
@@ -94,8 +94,7 @@ impl MasterGroup {
         let (mut sum, mut after) = (pb::CodingEstimate::default(), Some(pb::SurveyCursor::default()));
         while after.is_some() {
             let request = pb::EstimateCodingRequest { entry: entry.raw(), code: code.raw(), after };
-            let ask = move |master: Master| async move { master.servers().estimate_coding(request).await };
-            let page = self.ask_upgraded_leader(ask).await?;
+            let page = self.ask_upgraded_leader(rpc!(servers.estimate_coding(request))).await?;
             (sum, after) = (sum.plus(page.estimate.unwrap_or_default()), page.next);
         }
         Ok(sum)

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_transport::leader::Master;
 use gfs_transport::retry::Backoff;
 use gfs_types::id::MasterId;
 use gfs_types::pb::{self, BackupPart, MasterMember};
@@ -12,7 +11,8 @@ use gfs_types::{Error, Result, Retry};
 use tonic::Streaming;
 
 use crate::state::core::Core;
-use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
+use crate::state::master_group::MasterGroup;
+use crate::state::rpc::rpc;
 
 /// A stream with a backup of the metadata: the bytes of a file that `gfs restore` reads.
 #[derive(Debug)]
@@ -63,15 +63,13 @@ impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn promote_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
         let request = pb::PromoteMasterRequest { master: master.raw() };
-        let ask = move |master: Master| async move { master.masters().promote(request).await };
-        Ok(self.ask_upgraded_leader(ask).await?.members)
+        Ok(self.ask_upgraded_leader(rpc!(masters.promote(request))).await?.members)
     }
 
     #[gfs_transport::boxed]
     pub(crate) async fn remove_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
         let request = pb::RemoveMasterRequest { master: master.raw() };
-        let ask = move |master: Master| async move { master.masters().remove(request).await };
-        Ok(self.ask_upgraded_leader(ask).await?.members)
+        Ok(self.ask_upgraded_leader(rpc!(masters.remove(request))).await?.members)
     }
 
     #[gfs_transport::boxed]
@@ -82,8 +80,7 @@ impl MasterGroup {
             None => self.choose_next_leader().await?,
         };
         let request = pb::TransferLeaderRequest { master };
-        let ask = move |master: Master| async move { master.masters().transfer_leader(request).await };
-        Ok(self.ask_upgraded_leader(ask).await?.leader)
+        Ok(self.ask_upgraded_leader(rpc!(masters.transfer_leader(request))).await?.leader)
     }
 
     async fn choose_next_leader(&self) -> Result<u64> {
@@ -96,10 +93,7 @@ impl MasterGroup {
 
     #[gfs_transport::boxed]
     async fn open_backup_stream(&self, timeout: Duration) -> Result<Streaming<BackupPart>> {
-        let ask = |master: Master| async move {
-            unimplemented_to_not_upgraded(master.masters().backup(pb::BackupRequest {}).await)
-        };
-        self.ask_leader(timeout, ask).await
+        self.ask_upgraded_leader_within(timeout, rpc!(masters.backup(pb::BackupRequest {}))).await
     }
 }
 

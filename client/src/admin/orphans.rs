@@ -1,11 +1,11 @@
 //! Chunks that the masters don't know, because their state was restored from an older copy
 //! (docs/develop/decisions/0026).
 
-use gfs_transport::leader::Master;
 use gfs_types::id::{ChunkHandle, ServerId};
 use gfs_types::{Result, pb};
 
 use crate::state::master_group::MasterGroup;
+use crate::state::rpc::{change_rpc, rpc};
 
 /// A chunk that chunkservers hold but the masters don't know.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -21,8 +21,7 @@ impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn orphans(&self, after: ChunkHandle) -> Result<Vec<Orphan>> {
         let request = pb::ListOrphansRequest { after: after.raw() };
-        let ask = move |mut master: Master| async move { master.list_orphans(request).await };
-        let reply = self.ask_leader(self.timeout(), ask).await?;
+        let reply = self.ask_leader(self.timeout(), rpc!(list_orphans(request))).await?;
         self.observe_rev(reply.rev);
         let orphan = |orphan: pb::Orphan| Orphan {
             handle: ChunkHandle::from_raw(orphan.handle),
@@ -33,10 +32,7 @@ impl MasterGroup {
 
     #[gfs_transport::boxed]
     pub(crate) async fn release_orphans(&self) -> Result<()> {
-        let change = |mut master: Master, request| {
-            let message = pb::ReleaseOrphansRequest { request: Some(request) };
-            async move { master.release_orphans(message).await }
-        };
-        self.change_and_observe(self.timeout(), change).await
+        let request = pb::ReleaseOrphansRequest { request: None };
+        self.change_and_observe(self.timeout(), change_rpc!(release_orphans(request))).await
     }
 }

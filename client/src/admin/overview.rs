@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use futures::FutureExt;
-use gfs_transport::leader::Master;
 use gfs_types::overview::{ClusterOverview, FindingChange, TrafficCurve};
 use gfs_types::{Error, Result, Retry, pb};
 
-use crate::admin::cluster_status::none_if_unimplemented;
 use crate::state::master_group::MasterGroup;
+use crate::state::rpc::rpc;
 
 /// If no leader answers for this long, the overview says so. An election takes far less.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(4);
@@ -40,16 +38,12 @@ impl MasterGroup {
 
     async fn ask_for_overview(&self) -> Result<ClusterOverview> {
         let timeout = self.timeout().min(LEADER_TIMEOUT);
-        let ask = |master: Master| async move {
-            none_if_unimplemented(master.insight().overview(pb::OverviewRequest {}).await)
-        };
-        if let Some(overview) = self.ask_leader(timeout, ask).await? {
+        let ask = rpc!(insight.overview(pb::OverviewRequest {}));
+        if let Some(overview) = self.ask_leader_if_known(timeout, ask).await? {
             return Ok(overview);
         }
-        let ask = |mut master: Master| async move {
-            master.cluster_details(pb::ClusterDetailsRequest {}).map(none_if_unimplemented).await
-        };
-        let details = match self.ask_leader(timeout, ask).await? {
+        let ask = rpc!(cluster_details(pb::ClusterDetailsRequest {}));
+        let details = match self.ask_leader_if_known(timeout, ask).await? {
             Some(details) => details,
             None => {
                 pb::ClusterDetailsReply { status: Some(self.cluster_status().await?), ..Default::default() }
@@ -61,30 +55,23 @@ impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn traffic(&self, span: Span) -> Result<TrafficCurve> {
         let request = pb::TrafficRequest { day: span == Span::Day };
-        self.ask_upgraded_leader(|master: Master| async move { master.insight().traffic(request).await })
-            .await
+        self.ask_upgraded_leader(rpc!(insight.traffic(request))).await
     }
 
     #[gfs_transport::boxed]
     pub(crate) async fn finding_changes(&self, age: Duration) -> Result<Vec<FindingChange>> {
         let request =
             pb::FindingChangesRequest { age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX) };
-        let ask = |master: Master| async move { master.insight().finding_changes(request).await };
-        Ok(self.ask_upgraded_leader(ask).await?.changes)
+        Ok(self.ask_upgraded_leader(rpc!(insight.finding_changes(request))).await?.changes)
     }
 
     #[gfs_transport::boxed]
     pub(crate) async fn full_quotas(&self) -> Result<Vec<String>> {
-        let ask =
-            |master: Master| async move { master.insight().full_quotas(pb::FullQuotasRequest {}).await };
-        Ok(self.ask_upgraded_leader(ask).await?.directories)
+        Ok(self.ask_upgraded_leader(rpc!(insight.full_quotas(pb::FullQuotasRequest {}))).await?.directories)
     }
 
     #[gfs_transport::boxed]
     pub(crate) async fn space_usage(&self) -> Result<pb::SpaceUsage> {
-        self.ask_upgraded_leader(
-            |master: Master| async move { master.insight().space(pb::SpaceRequest {}).await },
-        )
-        .await
+        self.ask_upgraded_leader(rpc!(insight.space(pb::SpaceRequest {}))).await
     }
 }

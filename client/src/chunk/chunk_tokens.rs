@@ -1,6 +1,5 @@
 //! The chunk access tokens that come with the locations of chunks (docs/develop/protocol.md, Chunk access tokens).
 
-use gfs_transport::leader::Master;
 use gfs_types::access::chunk_token::ChunkTokens;
 use gfs_types::id::EntryId;
 use gfs_types::{Result, pb};
@@ -8,6 +7,7 @@ use gfs_types::{Result, pb};
 use crate::state::core::Core;
 use crate::state::file_state::FileState;
 use crate::state::location_cache::ListedChunk;
+use crate::state::rpc::rpc;
 use crate::values::entry::{Chunk, ReadDetails};
 
 impl Core {
@@ -34,8 +34,7 @@ impl Core {
             }
             None => {
                 let request = pb::InspectChunkRequest { handle: chunk.handle.raw(), only_reports: false };
-                let ask = move |mut master: Master| async move { master.inspect_chunk(request).await };
-                self.masters.ask_leader(self.timeout(), ask).await?.passes.into()
+                self.masters.ask_leader(self.timeout(), rpc!(inspect_chunk(request))).await?.passes.into()
             }
         };
         self.cache.put_listed_chunk(chunk.handle, ListedChunk { file, passes: passes.clone() }, self.now());

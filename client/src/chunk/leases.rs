@@ -12,6 +12,7 @@ use gfs_types::{Error, Result, Retry, pb};
 use crate::state::core::Core;
 use crate::state::file_state::FileState;
 use crate::state::location_cache::{Lease, Location};
+use crate::state::rpc::rpc;
 use crate::state::session::acquire_within;
 use crate::values::entry::{Chunk, Entry, ReadDetails, Server};
 
@@ -73,8 +74,7 @@ impl Core {
         let freshness = self.masters.freshness(self.options.max_staleness);
         let request =
             pb::LocateRequest { file: file.raw(), first: first.raw(), count, freshness: Some(freshness) };
-        let ask = |mut master: Master| async move { master.locate(request).await };
-        let reply = self.masters.ask_master_with_freshness(freshness, timeout, ask).await?;
+        let reply = self.masters.ask_master_with_freshness(freshness, timeout, rpc!(locate(request))).await?;
         self.masters.observe_rev(reply.rev);
         self.cache.avoid_slow(&reply.slow, self.now());
         Ok(reply)
@@ -192,9 +192,7 @@ impl Core {
     #[gfs_transport::boxed]
     pub(crate) async fn refresh_chunk_count(&self, file: &FileState, timeout: Duration) -> Result<()> {
         let id = file.id.raw();
-        let ask = |mut master: Master| async move {
-            master.stat(pb::StatRequest { id, ..Default::default() }).await
-        };
+        let ask = rpc!(stat(pb::StatRequest { id, ..Default::default() }));
         let reply = self.masters.ask_leader(timeout, ask).await?;
         self.masters.observe_rev(reply.rev);
         file.update_chunk_count(Entry::parse(reply.entry)?.chunk_count, reply.rev);

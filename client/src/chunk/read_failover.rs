@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
-use gfs_transport::leader::Master;
 use gfs_transport::link::{Links, Range, ReadOptions};
 use gfs_transport::retry::Backoff;
 use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion};
@@ -18,6 +17,7 @@ use crate::chunk::leases::CUTS_MAX;
 use crate::state::core::Core;
 use crate::state::file_state::{FileEnd, FileState};
 use crate::state::location_cache::Location;
+use crate::state::rpc::rpc;
 use crate::values::entry::Server;
 
 /// How long a read waits for one replica before it tries the next one. If a replica was too slow, this time
@@ -368,7 +368,7 @@ async fn request_new_grant(
         reads: true,
         renews: false,
     };
-    let ask = |mut master: Master| async move { master.find_lease(request).await };
+    let ask = rpc!(find_lease(request));
     if let Err(error) = core.masters.ask_leader(time_limit.min(PRIMARY_TIMEOUT), ask).await {
         tracing::debug!(file = %file.id, %index, %error, "no primary available to confirm committed data");
     }

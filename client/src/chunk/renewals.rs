@@ -4,7 +4,6 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use gfs_transport::leader::Master;
 use gfs_types::id::{ChunkIndex, EntryId};
 use gfs_types::time::HEARTBEAT_PERIOD;
 use gfs_types::{Result, pb};
@@ -13,6 +12,7 @@ use tokio::sync::mpsc;
 use crate::chunk::leases::LOCATE_COUNT;
 use crate::state::core::Core;
 use crate::state::location_cache::{Lease, Location, Renewable, Renewal};
+use crate::state::rpc::rpc;
 use crate::values::entry::{Chunk, ReadDetails};
 
 /// Time from a use to the renewal. Meanwhile the primary reports the use of its lease, and the leader extends it.
@@ -61,8 +61,7 @@ async fn renew_lease(core: &Core, file: EntryId, index: ChunkIndex) -> Result<()
         renews: true,
         ..Default::default()
     };
-    let ask = |mut master: Master| async move { master.find_lease(request).await };
-    let reply = core.masters.ask_leader(RENEWAL_TIMEOUT, ask).await?;
+    let reply = core.masters.ask_leader(RENEWAL_TIMEOUT, rpc!(find_lease(request))).await?;
     core.masters.observe_rev(reply.rev);
     if let Some(lease) = Lease::parse(index, reply.lease.unwrap_or_default(), asked_at)? {
         core.cache.renew_lease(file, lease, core.now());

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures::future::ready;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use gfs_transport::leader::Files;
 use gfs_types::versions::Versioning;
 use gfs_types::volume::Group;
 use gfs_types::{Error, Result, pb};
@@ -14,6 +13,7 @@ use gfs_types::{Error, Result, pb};
 use crate::namespace::search::Search;
 use crate::state::core::Core;
 use crate::state::master_group::MasterGroup;
+use crate::state::rpc::rpc;
 use crate::values::address::At;
 use crate::values::attributes::Kind;
 use crate::values::coding::Coding;
@@ -85,11 +85,7 @@ impl MasterGroup {
         let freshness = self.freshness(self.max_staleness());
         let at = Some(at.to_request_address(true)?);
         let request = pb::UsageRequest { at, freshness: Some(freshness), knows_volumes };
-        let ask = |mut files: Files| {
-            let request = request.clone();
-            async move { files.usage(request).await }
-        };
-        let reply = self.query_files_service(freshness, ask).await?;
+        let reply = self.query_files_service(freshness, rpc!(files.usage(request))).await?;
         self.observe_rev(reply.rev);
         let limit = |value: u64| Some(value).filter(|limit| *limit > 0);
         let usage = Usage {

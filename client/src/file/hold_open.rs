@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use gfs_transport::leader::Files;
+use gfs_transport::leader::Master;
 use gfs_types::id::EntryId;
 use gfs_types::{Error, Result, Retry, pb};
 use tokio::runtime::Handle;
@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::file::open_file::OpenFile;
 use crate::state::core::Core;
+use crate::state::rpc::change_rpc;
 use crate::state::session::acquire_within;
 
 /// Maximum attempts to hold a file. An attempt is repeated if the client's session changed during it.
@@ -88,9 +89,10 @@ impl OpenFile {
 async fn request_hold(core: &Core, id: EntryId) -> Result<()> {
     for _ in 0..ATTEMPTS {
         let session = AtomicU64::new(0);
-        let call = |mut files: Files, request: Option<pb::RequestId>| {
-            session.store(request.map_or(0, |request| request.client), Ordering::Relaxed);
-            async move { files.hold(pb::HoldRequest { request, file: id.raw() }).await }
+        let call = |master: Master, request: pb::RequestId| {
+            session.store(request.client, Ordering::Relaxed);
+            let request = pb::HoldRequest { request: Some(request), file: id.raw() };
+            async move { master.files().hold(request).await }
         };
         core.masters
             .attributes_from_reply(core.masters.change_via_files_service(core.timeout(), call).await?)?;
@@ -109,9 +111,7 @@ async fn request_release(core: &Arc<Core>, id: EntryId) -> Result<()> {
         // Meanwhile another call has asked to hold the file: don't release it.
         return Ok(());
     }
-    let call = |mut files: Files, request| async move {
-        files.release(pb::HoldRequest { request, file: id.raw() }).await
-    };
+    let call = change_rpc!(files.release(pb::HoldRequest { request: None, file: id.raw() }));
     let reply = core.masters.change_via_files_service(core.timeout(), call).await?;
     core.masters.observe_rev(reply.rev);
     Ok(())

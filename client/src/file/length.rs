@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use gfs_transport::leader::Files;
 use gfs_types::id::ChunkIndex;
 use gfs_types::size::ByteOffset;
 use gfs_types::{Error, Result, pb};
@@ -13,6 +12,7 @@ use crate::file::open_file::OpenFile;
 use crate::state::core::Core;
 use crate::state::file_state::{FileEnd, FileState, WrittenChunk};
 use crate::state::master_group::capabilities::Capability;
+use crate::state::rpc::change_rpc;
 use crate::values::attributes::Attributes;
 
 /// How long a writer waits for the masters to store the file's length. If they don't answer, they learn the
@@ -246,9 +246,7 @@ impl OpenFile {
             length: written.length,
             is_unfinished: writing == Writing::GoesOn,
         };
-        let call = |mut files: Files, id| async move {
-            files.settle(pb::SettleRequest { request: id, ..request }).await
-        };
+        let call = change_rpc!(files.settle(request));
         let timeout = timeout.min(self.core.timeout());
         self.core
             .masters

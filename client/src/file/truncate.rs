@@ -1,11 +1,11 @@
 //! Makes a file shorter or longer.
 
 use bytes::Bytes;
-use gfs_transport::leader::Files;
 use gfs_types::frame::Payload;
 use gfs_types::{Result, pb};
 
 use crate::file::open_file::OpenFile;
+use crate::state::rpc::change_rpc;
 use crate::values::attributes::Attributes;
 
 impl OpenFile {
@@ -36,9 +36,7 @@ impl OpenFile {
             return self.write_last_zero(length).await;
         }
         let file = self.id().raw();
-        let call = |mut files: Files, request| async move {
-            files.truncate(pb::TruncateRequest { request, file, length }).await
-        };
+        let call = change_rpc!(files.truncate(pb::TruncateRequest { request: None, file, length }));
         let reply = self.core.masters.change_via_files_service(self.core.timeout(), call).await?;
         let rev = reply.rev;
         let attributes = self.core.masters.attributes_from_reply(reply)?;

@@ -22,9 +22,8 @@ use crate::file::read::UNIT_BYTES;
 use crate::file::record_append::AppendOutcome;
 use crate::file::write::sync_chunk;
 use crate::state::file_state::FileEnd;
-use crate::state::master_group::unimplemented_to_not_upgraded;
+use crate::state::rpc::change_rpc;
 use crate::state::session::DataRequestIdGuard;
-use gfs_transport::leader::Master;
 
 /// How many times one append may start again because other clients have moved on to the next chunk, or have
 /// truncated the file.
@@ -303,14 +302,11 @@ impl OpenFile {
             append: Some(request.into()),
             parts,
         };
-        let call = |master: Master, request| {
-            let message = pb::AppendAcrossRequest { request: Some(request), ..message.clone() };
-            async move { unimplemented_to_not_upgraded(master.files().append_across(message).await) }
-        };
+        let call = change_rpc!(files.append_across(message));
         self.core.masters.sessions.mark_for_write()?;
         // Set before the attempt, because the caller may drop this call and repeat it.
         let tried_before = append.tried.replace(index);
-        let crossed = self.core.masters.sessions.change_once(self.core.timeout(), call).await;
+        let crossed = self.core.masters.change_upgraded(self.core.timeout(), call).await;
         if matches!(crossed, Err(Error::NotUpgraded { .. })) {
             append.tried = tried_before;
         }

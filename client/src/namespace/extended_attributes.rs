@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use gfs_transport::leader::Files;
 use gfs_types::{Result, pb};
 
 use crate::state::master_group::MasterGroup;
+use crate::state::rpc::{change_rpc, rpc};
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
 
@@ -40,11 +40,7 @@ impl MasterGroup {
         let at = Some(at.to_request_address(true)?);
         let name = name.to_owned();
         let request = pb::ListExtendedRequest { at, freshness: Some(freshness), name };
-        let ask = |mut files: Files| {
-            let request = request.clone();
-            async move { files.list_extended(request).await }
-        };
-        let reply = self.query_files_service(freshness, ask).await?;
+        let reply = self.query_files_service(freshness, rpc!(files.list_extended(request))).await?;
         self.observe_rev(reply.rev);
         Ok(reply.attributes.into_iter().map(|one| (one.name, one.value)).collect())
     }
@@ -77,10 +73,7 @@ impl MasterGroup {
     }
     #[gfs_transport::boxed]
     async fn send_set_extended(&self, request: pb::SetExtendedRequest) -> Result<Attributes> {
-        let call = |mut files: Files, id| {
-            let request = pb::SetExtendedRequest { request: id, ..request.clone() };
-            async move { files.set_extended(request).await }
-        };
+        let call = change_rpc!(files.set_extended(request));
         self.attributes_from_reply(self.change_via_files_service(self.timeout(), call).await?)
     }
 }

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::stream::BoxStream;
-use gfs_transport::leader::{Files, Master};
+use gfs_transport::leader::Master;
 use gfs_types::id::EntryId;
 use gfs_types::versions::VersionId;
 use gfs_types::{Error, Result, pb};
 
 use crate::state::call_batching::Grouped;
 use crate::state::core::Core;
+use crate::state::master_group::MasterGroup;
 use crate::state::master_group::capabilities::Capability;
-use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
+use crate::state::rpc::{change_rpc, rpc};
 use crate::state::session::Answer;
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, LookupReply};
@@ -75,10 +75,9 @@ impl MasterGroup {
     pub(crate) async fn query_files_service<T: Send, F: Answer<T>>(
         &self,
         freshness: pb::Freshness,
-        call: impl Fn(Files) -> F + Send + Sync,
+        call: impl Fn(Master) -> F + Send + Sync,
     ) -> Result<T> {
-        let ask = |master: Master| call(master.files()).map(unimplemented_to_not_upgraded);
-        let answer = self.ask_master_with_freshness(freshness, self.timeout(), ask).await;
+        let answer = self.ask_upgraded(freshness, call).await;
         answer.inspect_err(|error| self.note_refusal(Capability::Files, error))
     }
 
@@ -86,10 +85,9 @@ impl MasterGroup {
     pub(crate) async fn change_via_files_service<T: Send, F: Answer<T>>(
         &self,
         timeout: Duration,
-        call: impl Fn(Files, Option<pb::RequestId>) -> F + Send + Sync,
+        call: impl Fn(Master, pb::RequestId) -> F + Send + Sync,
     ) -> Result<T> {
-        let change = |master: Master, id| call(master.files(), Some(id)).map(unimplemented_to_not_upgraded);
-        let answer = self.sessions.change_once(timeout, change).await;
+        let answer = self.change_upgraded(timeout, call).await;
         answer.inspect_err(|error| self.note_refusal(Capability::Files, error))
     }
 
@@ -111,10 +109,7 @@ impl MasterGroup {
     ) -> Result<LookupReply> {
         let freshness = self.freshness(max_staleness);
         let request = pb::LookRequest { freshness: Some(freshness), ..request };
-        let ask = |mut files: Files| {
-            let request = request.clone();
-            async move { files.look(request).await }
-        };
+        let ask = rpc!(files.look(request));
         let reply = match self.look_up_in_group(&request).await {
             Grouped::Answered(reply) => reply?,
             Grouped::Alone(_turn) => self.query_files_service(freshness, ask).await?,
@@ -127,6 +122,14 @@ impl MasterGroup {
     pub(crate) fn attributes_from_reply(&self, reply: pb::FileReply) -> Result<Attributes> {
         self.observe_rev(reply.rev);
         Attributes::parse(reply.file)
+    }
+
+    /// Makes a change that older masters don't know, and returns the new attributes of the entry.
+    pub(crate) async fn change_entry<F: Answer<pb::FileReply>>(
+        &self,
+        call: impl Fn(Master, pb::RequestId) -> F + Send + Sync,
+    ) -> Result<Attributes> {
+        self.attributes_from_reply(self.change_upgraded(self.timeout(), call).await?)
     }
 
     /// The attributes of a file, directory or link.
@@ -183,11 +186,7 @@ impl MasterGroup {
             extended: names.extended.clone(),
             with_details: names.with_details,
         };
-        let ask = |mut files: Files| {
-            let request = request.clone();
-            async move { files.browse(request).await }
-        };
-        let reply = match self.query_files_service(freshness, ask).await {
+        let reply = match self.query_files_service(freshness, rpc!(files.browse(request))).await {
             Err(refused @ Error::NotUpgraded { .. }) => {
                 return self.list_on_old_masters(directory, &names.after, &names.prefix, refused).await;
             }
@@ -214,11 +213,7 @@ impl MasterGroup {
             target: new.target.clone(),
             device: new.device,
         };
-        let call = |mut files: Files, id| {
-            let request = pb::MakeRequest { request: id, ..request.clone() };
-            async move { files.make(request).await }
-        };
-        match self.change_via_files_service(self.timeout(), call).await {
+        match self.change_via_files_service(self.timeout(), change_rpc!(files.make(request))).await {
             Err(refused @ Error::NotUpgraded { .. }) => self.make_on_old_masters(&at, &new, refused).await,
             reply => self.attributes_from_reply(reply?),
         }
@@ -230,10 +225,7 @@ impl MasterGroup {
         let at = file.to_request_address(false)?;
         let target = name.to_request_address(false)?;
         let request = pb::LinkRequest { request: None, at: Some(at), target: Some(target) };
-        let call = |mut files: Files, id| {
-            let request = pb::LinkRequest { request: id, ..request.clone() };
-            async move { files.link(request).await }
-        };
+        let call = change_rpc!(files.link(request));
         self.attributes_from_reply(self.change_via_files_service(self.timeout(), call).await?)
     }
 
@@ -241,13 +233,9 @@ impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn copy_file(&self, file: EntryId, name: At) -> Result<Attributes> {
         let target = Some(name.to_request_address(false)?);
-        let call = |mut files: Files, request| {
-            let request = pb::CopyFileRequest { request, file: file.raw(), target: target.clone() };
-            async move { files.copy_file(request).await }.map(unimplemented_to_not_upgraded)
-        };
+        let request = pb::CopyFileRequest { request: None, file: file.raw(), target };
         // Masters that lack only this call still have the service, so this doesn't use `change_via_files_service`.
-        let change = |master: Master, id| call(master.files(), Some(id));
-        self.attributes_from_reply(self.sessions.change_once(self.timeout(), change).await?)
+        self.change_entry(change_rpc!(files.copy_file(request))).await
     }
 
     /// Deletes a name. When the last name of a file is deleted, the file goes to the trash.
@@ -271,11 +259,7 @@ impl MasterGroup {
             only_file: options.only_file,
             forever: options.forever,
         };
-        let call = |mut files: Files, id| {
-            let request = pb::RemoveRequest { request: id, ..request.clone() };
-            async move { files.remove(request).await }
-        };
-        match self.change_via_files_service(timeout, call).await {
+        match self.change_via_files_service(timeout, change_rpc!(files.remove(request))).await {
             Err(refused @ Error::NotUpgraded { .. }) => {
                 self.remove_on_old_masters(at, options, timeout, refused).await.map(|()| None)
             }
@@ -326,16 +310,13 @@ impl MasterGroup {
             let call = |master: Master, id| {
                 let move_request = Some(pb::MoveRequest { request: Some(id), ..request.clone() });
                 let request = pb::MoveIfRequest { move_request, source_condition: Some(condition.0) };
-                async move { unimplemented_to_not_upgraded(master.files().move_if(request).await) }
+                async move { master.files().move_if(request).await }
             };
             // This bypasses `change_via_files_service`, which would mark all of `Files` as missing if only
             // `MoveIf` is.
-            return self.attributes_from_reply(self.sessions.change_once(timeout, call).await?);
+            return self.attributes_from_reply(self.change_upgraded(timeout, call).await?);
         }
-        let call = |mut files: Files, id| {
-            let request = pb::MoveRequest { request: id, ..request.clone() };
-            async move { files.r#move(request).await }
-        };
+        let call = change_rpc!(files.r#move(request));
         self.attributes_from_reply(self.change_via_files_service(timeout, call).await?)
     }
     #[gfs_transport::boxed]
@@ -351,10 +332,7 @@ impl MasterGroup {
             changes: Some(changes.0.clone()),
             condition: condition.map(|condition| condition.0),
         };
-        let call = |mut files: Files, id| {
-            let request = pb::ChangeRequest { request: id, ..request.clone() };
-            async move { files.change(request).await }
-        };
+        let call = change_rpc!(files.change(request));
         let reply = match self.change_attributes_in_group(&request).await {
             Grouped::Answered(reply) => reply?,
             Grouped::Alone(_turn) => self.change_via_files_service(self.timeout(), call).await?,

@@ -13,6 +13,7 @@ use gfs_types::{Error, Result, pb};
 
 use crate::state::lock_watch::LockWatch;
 use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
+use crate::state::rpc::rpc;
 use crate::state::session::{CLOSE_TIMEOUT, Sessions};
 
 /// How long one round of watching tries to reach a leader, and the pause after a failure.
@@ -119,11 +120,7 @@ impl MasterGroup {
                     .map(|target| pb::KeptLocks { target: Some((*target).into()), ranges: Vec::new() });
                 let request =
                     pb::UnlockRequest { request: Some(id), kept: kept.collect(), changes_mark: false };
-                let unlock = |master: Master| {
-                    let request = request.clone();
-                    async move { master.locks().unlock(request).await }
-                };
-                let unlocked = self.ask_leader(timeout, unlock).await.map(drop);
+                let unlocked = self.ask_leader(timeout, rpc!(locks.unlock(request))).await.map(drop);
                 self.sessions.close_at_masters(session.client, CLOSE_TIMEOUT).await.ok();
                 unlocked
             }
@@ -152,22 +149,19 @@ impl MasterGroup {
     pub(crate) async fn keep_lock(&self, recall: u64, range: LockRange) {
         let Some(client) = self.sessions.current() else { return };
         let request = pb::KeepLockRequest { client: client.raw(), recall, range: Some(range.into()) };
-        let tell = |master: Master| async move { master.locks().keep(request).await };
-        if let Err(error) = self.ask_leader(KEEP_TIMEOUT, tell).await {
+        if let Err(error) = self.ask_leader(KEEP_TIMEOUT, rpc!(locks.keep(request))).await {
             tracing::debug!(%error, "can't tell the leader that a lock is in use");
         }
     }
 
     pub(crate) async fn list_locks(&self, file: Option<EntryId>) -> Result<pb::LockList> {
         let request = pb::ListLocksRequest { file: file.map_or(0, EntryId::raw) };
-        self.ask_upgraded_leader(|master| async move { master.locks().list(request).await }).await
+        self.ask_upgraded_leader(rpc!(locks.list(request))).await
     }
 
     pub(crate) async fn end_lock_holder(&self, session: u64) -> Result<()> {
         let request = pb::EndHolderRequest { client: session };
-        self.ask_upgraded_leader(|master| async move { master.locks().end_holder(request).await })
-            .await
-            .map(drop)
+        self.ask_upgraded_leader(rpc!(locks.end_holder(request))).await.map(drop)
     }
 }
 

@@ -8,6 +8,7 @@ use gfs_types::path::FilePath;
 use gfs_types::{Error, Result, pb};
 
 use crate::state::master_group::MasterGroup;
+use crate::state::rpc::{change_rpc, rpc};
 use crate::state::session::Answer;
 use crate::values::address::parse_path;
 use crate::values::entry::Entry;
@@ -26,41 +27,26 @@ impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn create_entry(&self, path: &str, replication: u32) -> Result<Entry> {
         let path = parse_path(path)?;
-        let change = |mut master: Master, request| {
-            let message = pb::CreateRequest { request: Some(request), path: path.to_string(), replication };
-            async move { master.create(message).await }
-        };
-        self.change_and_get_entry(change).await
+        let request = pb::CreateRequest { request: None, path: path.to_string(), replication };
+        self.change_and_get_entry(change_rpc!(create(request))).await
     }
     #[gfs_transport::boxed]
     pub(crate) async fn make_directory(&self, path: &str, parents: bool) -> Result<Entry> {
         let path = parse_path(path)?;
-        let change = |mut master: Master, request| {
-            let message = pb::MkdirRequest { request: Some(request), path: path.to_string(), parents };
-            async move { master.mkdir(message).await }
-        };
-        self.change_and_get_entry(change).await
+        let request = pb::MkdirRequest { request: None, path: path.to_string(), parents };
+        self.change_and_get_entry(change_rpc!(mkdir(request))).await
     }
     #[gfs_transport::boxed]
     pub(crate) async fn delete_entry(&self, path: &str, recursive: bool, timeout: Duration) -> Result<()> {
         let path = parse_path(path)?;
-        let change = |mut master: Master, request| {
-            let message = pb::DeleteRequest { request: Some(request), path: path.to_string(), recursive };
-            async move { master.delete(message).await }
-        };
-        self.change_and_observe(timeout, change).await
+        let request = pb::DeleteRequest { request: None, path: path.to_string(), recursive };
+        self.change_and_observe(timeout, change_rpc!(delete(request))).await
     }
     #[gfs_transport::boxed]
     pub(crate) async fn rename_entry(&self, source: &str, target: &str, replace: bool) -> Result<()> {
-        let source = parse_path(source)?;
-        let target = parse_path(target)?;
-        let change = |mut master: Master, request| {
-            let source = source.to_string();
-            let target = target.to_string();
-            let message = pb::RenameRequest { request: Some(request), source, target, replace };
-            async move { master.rename(message).await }
-        };
-        self.change_and_observe(self.timeout(), change).await
+        let (source, target) = (parse_path(source)?.to_string(), parse_path(target)?.to_string());
+        let request = pb::RenameRequest { request: None, source, target, replace };
+        self.change_and_observe(self.timeout(), change_rpc!(rename(request))).await
     }
     #[gfs_transport::boxed]
     pub(crate) async fn list_page(
@@ -75,11 +61,7 @@ impl MasterGroup {
             limit: 0,
             freshness: Some(freshness),
         };
-        let ask = |mut master: Master| {
-            let request = request.clone();
-            async move { master.list(request).await }
-        };
-        let reply = self.ask_master_with_freshness(freshness, self.timeout(), ask).await?;
+        let reply = self.ask_master_with_freshness(freshness, self.timeout(), rpc!(list(request))).await?;
         self.observe_rev(reply.rev);
         let entries = reply.entries.into_iter().map(|entry| Entry::parse(Some(entry)));
         let entries: Vec<Entry> = entries.collect::<Result<_>>()?;
@@ -98,12 +80,10 @@ impl MasterGroup {
         target: &str,
         progress: &(dyn Fn(u64) + Send + Sync),
     ) -> Result<Entry> {
-        let source = parse_path(source)?;
-        let target = parse_path(target)?;
-        let change = |mut master: Master, request| {
-            let source = source.to_string();
-            let target = target.to_string();
-            let message = pb::SnapshotRequest { request: Some(request), source, target };
+        let (source, target) = (parse_path(source)?.to_string(), parse_path(target)?.to_string());
+        let change = |mut master: Master, id| {
+            let message =
+                pb::SnapshotRequest { request: Some(id), source: source.clone(), target: target.clone() };
             async move {
                 let answer = master.snapshot(message).await;
                 if let Err(Error::SnapshotRuns { copied, .. }) =
@@ -126,21 +106,14 @@ impl MasterGroup {
     ) -> Result<(Entry, u64)> {
         let freshness = self.freshness(max_staleness);
         let request = pb::StatRequest { path, freshness: Some(freshness), id };
-        let ask = |mut master: Master| {
-            let request = request.clone();
-            async move { master.stat(request).await }
-        };
-        let reply = self.ask_master_with_freshness(freshness, self.timeout(), ask).await?;
+        let reply = self.ask_master_with_freshness(freshness, self.timeout(), rpc!(stat(request))).await?;
         self.observe_rev(reply.rev);
         Ok((Entry::parse(reply.entry)?, reply.rev))
     }
 
     #[gfs_transport::boxed]
     pub(crate) async fn remove_from_trash(&self, id: EntryId, timeout: Duration) -> Result<()> {
-        let change = |mut master: Master, request| {
-            let message = pb::ExpediteRequest { request: Some(request), id: id.raw() };
-            async move { master.expedite(message).await }
-        };
-        self.change_and_observe(timeout, change).await
+        let request = pb::ExpediteRequest { request: None, id: id.raw() };
+        self.change_and_observe(timeout, change_rpc!(expedite(request))).await
     }
 }

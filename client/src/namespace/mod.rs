@@ -2,7 +2,6 @@
 //!
 //! May use: `values`, `state`.
 
-pub(crate) mod events;
 pub(crate) mod extended_attributes;
 pub(crate) mod files_service;
 pub(crate) mod locks;

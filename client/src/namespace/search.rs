@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use futures::stream::BoxStream;
-use gfs_transport::leader::Files;
 use gfs_types::volume::Group;
 use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
 use crate::state::master_group::MasterGroup;
+use crate::state::rpc::rpc;
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, Kind, to_ns};
 
@@ -150,11 +150,7 @@ impl MasterGroup {
         let freshness = self.freshness(self.max_staleness());
         let at = Some(start.to_request_address(true)?);
         let request = pb::FindRequest { at, after, freshness: Some(freshness), ..search.0 };
-        let ask = |mut files: Files| {
-            let request = request.clone();
-            async move { files.find(request).await }
-        };
-        let reply = self.query_files_service(freshness, ask).await?;
+        let reply = self.query_files_service(freshness, rpc!(files.find(request))).await?;
         self.observe_rev(reply.rev);
         let found = reply
             .found

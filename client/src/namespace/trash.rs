@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
-use gfs_transport::leader::Master;
 use gfs_types::id::EntryId;
 use gfs_types::path::FilePath;
 use gfs_types::time::UnixMs;
@@ -14,6 +13,7 @@ use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
 use crate::state::master_group::MasterGroup;
+use crate::state::rpc::{change_rpc, rpc};
 use crate::values::address::parse_path;
 use crate::values::entry::Entry;
 
@@ -107,10 +107,8 @@ impl MasterGroup {
         max_staleness: Duration,
     ) -> Result<pb::ListTrashReply> {
         let freshness = self.freshness(max_staleness);
-        let ask = |mut master: Master| {
-            let request = pb::ListTrashRequest { freshness: Some(freshness), ..request.clone() };
-            async move { master.list_trash(request).await }
-        };
+        let request = pb::ListTrashRequest { freshness: Some(freshness), ..request };
+        let ask = rpc!(list_trash(request));
         let reply = self.ask_master_with_freshness(freshness, self.timeout(), ask).await?;
         self.observe_rev(reply.rev);
         Ok(reply)
@@ -124,18 +122,14 @@ impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn put_back(&self, id: EntryId, target: &str, how: PutBack) -> Result<Entry> {
         let target = parse_path(target)?;
-        let change = |mut master: Master, request| {
-            let target = target.to_string();
-            let message = pb::UndeleteRequest {
-                request: Some(request),
-                id: id.raw(),
-                target,
-                makes_directories: how == PutBack::WithDirectories,
-                as_old_version: how == PutBack::AsOldVersion,
-            };
-            async move { master.undelete(message).await }
+        let request = pb::UndeleteRequest {
+            request: None,
+            id: id.raw(),
+            target: target.to_string(),
+            makes_directories: how == PutBack::WithDirectories,
+            as_old_version: how == PutBack::AsOldVersion,
         };
-        self.change_and_get_entry(change).await
+        self.change_and_get_entry(change_rpc!(undelete(request))).await
     }
 }
 
@@ -143,14 +137,7 @@ impl Core {
     /// Deleted entries at `path` or below it that can still be restored, ordered by expiry and fetched page
     /// by page. `/` lists everything.
     pub(crate) fn list_trash(self: &Arc<Self>, path: &str) -> BoxStream<'static, Result<Trashed>> {
-        self.list_trash_with_staleness(path, self.options.max_staleness)
-    }
-    fn list_trash_with_staleness(
-        self: &Arc<Self>,
-        path: &str,
-        max_staleness: Duration,
-    ) -> BoxStream<'static, Result<Trashed>> {
-        self.deleted_in_group(path, max_staleness).map_ok(|deleted| deleted.trashed).boxed()
+        self.deleted_in_group(path, self.options.max_staleness).map_ok(|deleted| deleted.trashed).boxed()
     }
 
     fn deleted_in_group(

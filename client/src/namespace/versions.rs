@@ -2,14 +2,12 @@
 
 use std::time::SystemTime;
 
-use futures::FutureExt;
-use gfs_transport::leader::{Master, Versions};
 use gfs_types::id::EntryId;
 use gfs_types::versions::VersionId;
 use gfs_types::{Error, Result, pb};
 
-use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
-use crate::state::session::Answer;
+use crate::state::master_group::MasterGroup;
+use crate::state::rpc::{change_rpc, rpc};
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, from_ns};
 
@@ -88,39 +86,6 @@ pub struct VersionPage {
 }
 
 impl MasterGroup {
-    async fn query_versions<T: Send, F: Answer<T>>(
-        &self,
-        freshness: pb::Freshness,
-        call: impl Fn(Versions) -> F + Send + Sync,
-    ) -> Result<T> {
-        let ask = |master: Master| call(master.versions()).map(unimplemented_to_not_upgraded);
-        self.ask_master_with_freshness(freshness, self.timeout(), ask).await
-    }
-
-    /// Makes one change exactly once. Each repeat of `call` gets the same request id.
-    async fn change_versions<T: Send, F: Answer<T>>(
-        &self,
-        call: impl Fn(Versions, Option<pb::RequestId>) -> F + Send + Sync,
-    ) -> Result<T> {
-        let change =
-            |master: Master, id| call(master.versions(), Some(id)).map(unimplemented_to_not_upgraded);
-        self.sessions.change_once(self.timeout(), change).await
-    }
-
-    #[gfs_transport::boxed]
-    pub(crate) async fn configure_versions(
-        &self,
-        at: At,
-        request: &pb::ConfigureVersionsRequest,
-    ) -> Result<Attributes> {
-        let at = Some(at.to_request_address(true)?);
-        let call = |mut versions: Versions, id| {
-            let request = pb::ConfigureVersionsRequest { request: id, at: at.clone(), ..*request };
-            async move { versions.configure(request).await }
-        };
-        self.attributes_from_reply(self.change_versions(call).await?)
-    }
-
     #[gfs_transport::boxed]
     pub(crate) async fn look_up_version(
         &self,
@@ -129,12 +94,8 @@ impl MasterGroup {
     ) -> Result<FileVersion> {
         let freshness = self.freshness(self.max_staleness());
         let at = Some(at.to_request_address(false)?);
-        let ask = |mut versions: Versions| {
-            let request =
-                pb::LookVersionRequest { at: at.clone(), freshness: Some(freshness), ..request.clone() };
-            async move { versions.look(request).await }
-        };
-        let reply = self.query_versions(freshness, ask).await?;
+        let request = pb::LookVersionRequest { at, freshness: Some(freshness), ..request.clone() };
+        let reply = self.ask_upgraded(freshness, rpc!(versions.look(request))).await?;
         self.observe_rev(reply.rev);
         let version = reply.version.ok_or_else(|| Error::internal("a master's answer lacks the version"))?;
         FileVersion::parse(version, freshness)
@@ -150,11 +111,7 @@ impl MasterGroup {
         let freshness = self.freshness(self.max_staleness());
         (request.at, request.freshness) = (Some(at.to_request_address(true)?), Some(freshness));
         loop {
-            let ask = |mut versions: Versions| {
-                let request = request.clone();
-                async move { versions.list(request).await }
-            };
-            let reply = self.query_versions(freshness, ask).await?;
+            let reply = self.ask_upgraded(freshness, rpc!(versions.list(request))).await?;
             self.observe_rev(reply.rev);
             let before = request.clone();
             let last_version = reply.versions.last().map(|last| (&last.key, last.order));
@@ -176,54 +133,9 @@ impl MasterGroup {
     }
 
     #[gfs_transport::boxed]
-    pub(crate) async fn mark_deleted(&self, at: At) -> Result<VersionId> {
-        let at = Some(at.to_request_address(false)?);
-        let call = |mut versions: Versions, request| {
-            let request = pb::MarkDeletedRequest { request, at: at.clone() };
-            async move { versions.mark(request).await }
-        };
-        let reply = self.change_versions(call).await?;
-        self.observe_rev(reply.rev);
-        Ok(reply.marker.unwrap_or_default().into())
-    }
-
-    #[gfs_transport::boxed]
-    pub(crate) async fn remove_version(&self, at: At, request: &pb::RemoveVersionRequest) -> Result<()> {
-        let at = Some(at.to_request_address(false)?);
-        let call = |mut versions: Versions, id| {
-            let request = pb::RemoveVersionRequest { request: id, at: at.clone(), ..request.clone() };
-            async move { versions.remove(request).await }
-        };
-        self.observe_rev(self.change_versions(call).await?.rev);
-        Ok(())
-    }
-
-    #[gfs_transport::boxed]
-    pub(crate) async fn restore_version(&self, at: At, version: Option<VersionId>) -> Result<Attributes> {
-        let (at, version) = (Some(at.to_request_address(false)?), version.map(Into::into));
-        let call = |mut versions: Versions, request| {
-            let request = pb::RestoreVersionRequest { request, at: at.clone(), version };
-            async move { versions.restore(request).await }
-        };
-        self.attributes_from_reply(self.change_versions(call).await?)
-    }
-
-    #[gfs_transport::boxed]
-    pub(crate) async fn retain(&self, at: At, request: &pb::RetainRequest) -> Result<Attributes> {
-        let at = Some(at.to_request_address(false)?);
-        let call = |mut versions: Versions, id| {
-            let request = pb::RetainRequest { request: id, at: at.clone(), ..*request };
-            async move { versions.retain(request).await }
-        };
-        self.attributes_from_reply(self.change_versions(call).await?)
-    }
-
-    #[gfs_transport::boxed]
     pub(crate) async fn release_orphans_even_locked(&self) -> Result<()> {
-        let call = |mut versions: Versions, request| async move {
-            versions.release_orphans(pb::ReleaseOrphansRequest { request }).await
-        };
-        self.observe_rev(self.change_versions(call).await?.rev);
+        let call = change_rpc!(versions.release_orphans(pb::ReleaseOrphansRequest::default()));
+        self.observe_rev(self.change_upgraded(self.timeout(), call).await?.rev);
         Ok(())
     }
 }

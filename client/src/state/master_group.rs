@@ -108,7 +108,35 @@ impl MasterGroup {
         &self,
         call: impl Fn(Master) -> F + Send + Sync,
     ) -> Result<T> {
-        self.ask_leader(self.timeout(), |master| call(master).map(unimplemented_to_not_upgraded)).await
+        self.ask_upgraded_leader_within(self.timeout, call).await
+    }
+
+    pub(crate) fn ask_upgraded_leader_within<T: Send, F: Answer<T>>(
+        &self,
+        timeout: Duration,
+        call: impl Fn(Master) -> F + Send + Sync,
+    ) -> impl Future<Output = Result<T>> {
+        self.ask_leader(timeout, move |master| call(master).map(unimplemented_to_not_upgraded))
+    }
+
+    /// Like [`Self::ask_master_with_freshness`], for a request that older masters don't know.
+    pub(crate) fn ask_upgraded<T: Send, F: Answer<T>>(
+        &self,
+        freshness: pb::Freshness,
+        call: impl Fn(Master) -> F + Send + Sync,
+    ) -> impl Future<Output = Result<T>> {
+        let ask = move |master| call(master).map(unimplemented_to_not_upgraded);
+        self.ask_master_with_freshness(freshness, self.timeout, ask)
+    }
+
+    /// Makes a change that older masters don't know, exactly once. Each repeat of `call` gets the same request id.
+    pub(crate) fn change_upgraded<T: Send, F: Answer<T>>(
+        &self,
+        timeout: Duration,
+        call: impl Fn(Master, pb::RequestId) -> F + Send + Sync,
+    ) -> impl Future<Output = Result<T>> {
+        self.sessions
+            .change_once(timeout, move |master, id| call(master, id).map(unimplemented_to_not_upgraded))
     }
 
     /// Makes a change exactly once, and notes its log index.

@@ -14,6 +14,7 @@ pub(crate) mod location_cache;
 pub(crate) mod lock_watch;
 pub(crate) mod master_group;
 pub(crate) mod recent_answer;
+pub(crate) mod rpc;
 pub(crate) mod session;
 pub(crate) mod spare_drafts;
 pub(crate) mod volume_list;

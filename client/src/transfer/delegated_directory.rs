@@ -21,7 +21,8 @@ use crate::file::open_file::OpenFile;
 use crate::state::core::Core;
 use crate::state::delegations::{DelegatedDirectories, DelegationState};
 use crate::state::master_group::capabilities::Capability;
-use crate::state::master_group::{old_masters_error, unimplemented_to_not_upgraded};
+use crate::state::master_group::old_masters_error;
+use crate::state::rpc::change_rpc;
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, Kind};
 use crate::values::changes::{Changes, MoveOptions};
@@ -65,10 +66,9 @@ impl Core {
         let call = |master: Master, request: pb::RequestId| {
             session.store(request.client, Ordering::Relaxed);
             let request = pb::ClaimRequest { request: Some(request), directory: directory.raw(), ids };
-            let mut delegations = master.claims();
-            async move { unimplemented_to_not_upgraded(delegations.claim(request).await) }
+            async move { master.claims().claim(request).await }
         };
-        let reply = core.masters.sessions.change_once(core.timeout(), call).await;
+        let reply = core.masters.change_upgraded(core.timeout(), call).await;
         let reply = reply.inspect_err(|error| core.masters.note_refusal(Capability::Delegations, error))?;
         core.masters.observe_rev(reply.rev);
         if !reply.granted {
@@ -235,12 +235,8 @@ async fn give_back_dropped_delegations(core: Weak<Core>) {
             (delegations.session, delegations.returning.iter().copied().collect())
         };
         let raw: Vec<u64> = directories.iter().map(|directory| directory.raw()).collect();
-        let call = |master: Master, request: pb::RequestId| {
-            let mut delegations = master.claims();
-            let directories = raw.clone();
-            async move { delegations.unclaim(pb::UnclaimRequest { request: Some(request), directories }).await }
-        };
-        match core.masters.sessions.change_once(core.timeout(), call).await {
+        let request = pb::UnclaimRequest { request: None, directories: raw };
+        match core.masters.sessions.change_once(core.timeout(), change_rpc!(claims.unclaim(request))).await {
             Ok(reply) => core.masters.observe_rev(reply.rev),
             // The end of the session has also ended its delegations.
             Err(_) if !core.masters.sessions.is_current(session) => {}

@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use gfs_transport::leader::Master;
 use gfs_transport::link::{Links, Peer};
 use gfs_types::frame::Payload;
 use gfs_types::id::{ChunkHandle, EntryId};
@@ -19,7 +18,7 @@ use crate::state::call_batching::Grouped;
 use crate::state::core::Core;
 use crate::state::late_writers::late_after;
 use crate::state::master_group::capabilities::Capability;
-use crate::state::master_group::unimplemented_to_not_upgraded;
+use crate::state::rpc::{change_rpc, rpc};
 use crate::state::session::acquire_within;
 use crate::state::spare_drafts::Placement;
 use crate::values::address::At;
@@ -237,12 +236,7 @@ impl Core {
         };
         let late_servers = self.spare_drafts.late.slowest_first(self.now());
         let request = pb::BeginRequest { at: Some(at.clone()), replication, count, late_servers };
-        let ask = |master: Master| {
-            let mut drafts = master.drafts();
-            let request = request.clone();
-            async move { unimplemented_to_not_upgraded(drafts.begin(request).await) }
-        };
-        let reply = self.masters.ask_leader(timeout, ask).await?;
+        let reply = self.masters.ask_upgraded_leader_within(timeout, rpc!(drafts.begin(request))).await?;
         self.leader_can_inherit.store(reply.can_inherit, Ordering::Relaxed);
         let mut drafts = reply.drafts.into_iter();
         let draft = drafts.next().ok_or_else(|| Error::internal("a master's answer lacks the draft"))?;
@@ -276,14 +270,10 @@ impl Core {
             receipt: draft.receipt,
             inherits: options.inherits,
         };
-        let call = |master: Master, id| {
-            let mut drafts = master.drafts();
-            let request = pb::PublishRequest { request: Some(id), ..request.clone() };
-            async move { unimplemented_to_not_upgraded(drafts.publish(request).await) }
-        };
+        let call = change_rpc!(drafts.publish(request));
         let reply = match self.masters.publish_in_group(&request).await {
             Grouped::Answered(reply) => reply,
-            Grouped::Alone(_turn) => self.masters.sessions.change_once(self.timeout(), call).await,
+            Grouped::Alone(_turn) => self.masters.change_upgraded(self.timeout(), call).await,
         };
         let reply = reply.map_err(|error| classify_publish_error(error, target))?;
         let named = self.masters.attributes_from_reply(reply);
@@ -336,12 +326,8 @@ impl OpenFile {
         let StoredDraft { handle, servers, length, receipt } = draft;
         let request =
             pb::PublishIntoRequest { request: None, file, length, handle: handle.raw(), servers, receipt };
-        let call = |master: Master, id| {
-            let mut drafts = master.drafts();
-            let request = pb::PublishIntoRequest { request: Some(id), ..request.clone() };
-            async move { unimplemented_to_not_upgraded(drafts.publish_into(request).await) }
-        };
-        self.core.masters.sessions.change_once(self.core.timeout(), call).await.map_err(|error| match error {
+        let call = change_rpc!(drafts.publish_into(request));
+        self.core.masters.change_upgraded(self.core.timeout(), call).await.map_err(|error| match error {
             // Another client has written the file, or the draft was not published in time.
             Error::Changed { .. } | Error::NoSuchChunk { .. } | Error::NotUpgraded { .. } => {
                 PublishError::UseSeveralSteps(error)

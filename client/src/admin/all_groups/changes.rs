@@ -11,7 +11,7 @@ use gfs_types::pb::{self, MasterMember};
 use gfs_types::{Error, Result};
 use parking_lot::Mutex;
 
-use super::{SHORT_TIMEOUT, Scope, VolumeAnswer};
+use super::{SHORT_TIMEOUT, Scope, VolumeAnswer, nothing};
 use crate::admin::access::{AccessChange, User};
 use crate::admin::masters_and_backup::Backup;
 use crate::state::core::Core;
@@ -27,6 +27,14 @@ macro_rules! shared_changes {
 }
 
 impl Scope {
+    forward! {
+        set_deletions(allowed: bool) -> () => ask_all merge nothing;
+        note_backup() -> () => ask_all merge nothing;
+        promote_master(master: MasterId) -> Vec<MasterMember> => ask_owner(master.raw());
+        remove_master(master: MasterId) -> Vec<MasterMember> => ask_owner(master.raw());
+        end_lock_holder(session: u64) -> () => ask_owner(session);
+    }
+
     shared_changes! {
         maintain_server(server: ServerId, duration: Duration);
         set_lost_after(time: Duration);
@@ -135,20 +143,12 @@ impl Scope {
         self.await_change().await
     }
 
-    pub(crate) async fn set_deletions(&self, allowed: bool) -> Result<()> {
-        self.ask_all(|core| async move { core.masters.set_deletions(allowed).await }, |(), _, ()| {}).await
-    }
-
     pub(crate) async fn set_backup_period(&self, period: Duration) -> Result<()> {
         // The root group accepts this call from a client with an outdated list.
         if self.has_volumes() {
             self.volumes().await?;
         }
-        self.ask_all(|core| async move { core.masters.set_backup_period(period).await }, |(), _, ()| {}).await
-    }
-
-    pub(crate) async fn note_backup(&self) -> Result<()> {
-        self.ask_all(|core| async move { core.masters.note_backup().await }, |(), _, ()| {}).await
+        self.ask_all(|core| async move { core.masters.set_backup_period(period).await }, nothing).await
     }
 
     pub(crate) async fn hold_version(&self, hold: bool) -> Result<u32> {
@@ -170,23 +170,11 @@ impl Scope {
         }
     }
 
-    pub(crate) async fn promote_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
-        self.ask_owner(master.raw(), |core| async move { core.masters.promote_master(master).await }).await
-    }
-
-    pub(crate) async fn remove_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
-        self.ask_owner(master.raw(), |core| async move { core.masters.remove_master(master).await }).await
-    }
-
     pub(crate) async fn transfer_leader(&self, master: Option<MasterId>) -> Result<String> {
         let transfer = |core: Arc<Core>| async move { core.masters.transfer_leader(master).await };
         match master {
             Some(master) => self.ask_owner(master.raw(), transfer).await,
             None => self.ask_first(transfer).await,
         }
-    }
-
-    pub(crate) async fn end_lock_holder(&self, session: u64) -> Result<()> {
-        self.ask_owner(session, |core| async move { core.masters.end_lock_holder(session).await }).await
     }
 }

@@ -3,37 +3,35 @@
 
 use std::sync::Arc;
 
-use gfs_transport::leader::Master;
 use gfs_types::coding::Code;
 use gfs_types::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 use gfs_types::volume::{Group, Volume};
 use gfs_types::{Result, pb};
 
-use super::{Scope, Selection};
+use super::{Scope, Selection, nothing};
 use crate::admin::chunk_checks::ChunkPieces;
 use crate::admin::cluster_status::MisplacedChunk;
 use crate::admin::orphans::Orphan;
 use crate::state::core::Core;
+use crate::state::rpc::rpc;
 use crate::values::address::At;
 
 /// In a survey: all files of the group.
 const WHOLE_GROUP: EntryId = EntryId::from_raw(0);
 
 impl Scope {
-    pub(crate) async fn check_chunks(&self, file: EntryId, first: u32) -> Result<pb::CheckChunksReply> {
-        self.ask_owner(file.raw(), |core| async move { core.masters.check_chunks(file, first).await }).await
-    }
-
-    pub(crate) async fn explain(&self, file: EntryId, first: u32) -> Result<pb::Explanation> {
-        self.ask_owner(file.raw(), |core| async move { core.masters.explain(file, first).await }).await
-    }
-
-    pub(crate) async fn misplaced_chunks(&self, file: EntryId) -> Result<Vec<MisplacedChunk>> {
-        self.ask_owner(file.raw(), |core| async move { core.masters.misplaced_chunks(file).await }).await
+    forward! {
+        check_chunks(file: EntryId, first: u32) -> pb::CheckChunksReply => ask_owner(file.raw());
+        explain(file: EntryId, first: u32) -> pb::Explanation => ask_owner(file.raw());
+        misplaced_chunks(file: EntryId) -> Vec<MisplacedChunk> => ask_owner(file.raw());
+        accept_replica(handle: ChunkHandle, version: ChunkVersion, server: ServerId, given_up: &[ServerId]) -> ChunkVersion
+            => ask_owner(handle.raw());
+        release_orphans_even_locked() -> () => ask_all merge nothing;
+        release_orphans() -> () => ask_all merge nothing;
     }
 
     pub(crate) async fn inspect_chunk(&self, handle: ChunkHandle) -> Result<pb::CheckedChunk> {
-        self.ask_owner(handle.raw(), |core| async move { core.masters.inspect_chunk(handle).await }).await
+        Ok(self.inspect_pieces(handle).await?.chunk)
     }
 
     pub(crate) async fn inspect_pieces(&self, handle: ChunkHandle) -> Result<ChunkPieces> {
@@ -44,19 +42,6 @@ impl Scope {
     pub(crate) async fn reported_pieces(&self, handle: ChunkHandle) -> Result<ChunkPieces> {
         let request = pb::InspectChunkRequest { handle: handle.raw(), only_reports: true };
         self.ask_owner(handle.raw(), |core| async move { core.masters.chunk_pieces(request).await }).await
-    }
-
-    pub(crate) async fn accept_replica(
-        &self,
-        handle: ChunkHandle,
-        version: ChunkVersion,
-        server: ServerId,
-        given_up: &[ServerId],
-    ) -> Result<ChunkVersion> {
-        self.ask_owner(handle.raw(), |core| async move {
-            core.masters.accept_replica(handle, version, server, given_up).await
-        })
-        .await
     }
 
     #[gfs_transport::boxed]
@@ -114,11 +99,7 @@ impl Scope {
         }
         let at = Some(At::from(directory).to_request_address(true)?);
         let request = pb::UsageRequest { at, freshness: None, knows_volumes: true };
-        let ask = |master: Master| {
-            let request = request.clone();
-            async move { master.files().usage(request).await }
-        };
-        let below = self.root.masters.ask_upgraded_leader(ask).await?.volumes;
+        let below = self.root.masters.ask_upgraded_leader(rpc!(files.usage(request))).await?.volumes;
         volumes.retain(|volume| below.contains(&volume.group.number()));
         Ok(volumes)
     }
@@ -133,14 +114,5 @@ impl Scope {
             }
         }
         Ok(page)
-    }
-
-    pub(crate) async fn release_orphans_even_locked(&self) -> Result<()> {
-        self.ask_all(|core| async move { core.masters.release_orphans_even_locked().await }, |(), _, ()| {})
-            .await
-    }
-
-    pub(crate) async fn release_orphans(&self) -> Result<()> {
-        self.ask_all(|core| async move { core.masters.release_orphans().await }, |(), _, ()| {}).await
     }
 }

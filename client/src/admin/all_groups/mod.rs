@@ -5,6 +5,16 @@
 //!
 //! May use: `chunk_checks`, `access`, `chunkservers`, `cluster_status`, `diagnosis`, `masters_and_backup`, `orphans`, `traces`.
 
+/// Methods that call the method of `MasterGroup` with the same name. After `=>` stands the method of [`Scope`] that chooses
+/// the groups, with the id that it needs, or with the function that merges the answers.
+macro_rules! forward {
+    ($($name:ident($($argument:ident: $type:ty),*) -> $output:ty => $ask:ident $(($id:expr))? $(merge $add:expr)?;)*) => {$(
+        pub(crate) async fn $name(&self, $($argument: $type),*) -> Result<$output> {
+            self.$ask($($id,)? |core| async move { core.masters.$name($($argument),*).await } $(, $add)?).await
+        }
+    )*};
+}
+
 mod changes;
 mod chunks;
 mod disks;
@@ -150,6 +160,9 @@ impl Scope {
         self.root.masters.channel.has_volumes() || self.root.volumes.is_used()
     }
 }
+
+/// Merges answers that have no content.
+fn nothing((): &mut (), _: &Volume, (): ()) {}
 
 /// Makes a call. If it gives up on a volume that has said why it is unavailable, the error is that answer.
 async fn with_last_error<T>(call: impl Future<Output = Result<T>>) -> Result<T> {

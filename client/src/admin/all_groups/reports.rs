@@ -13,24 +13,13 @@ use crate::admin::cluster_status::{ClusterDetails, VolumeDetails};
 use crate::state::core::Core;
 
 impl Scope {
-    pub(crate) async fn disk_free(&self) -> Result<Vec<pb::ServerStatus>> {
-        self.ask_first(|core| async move { core.masters.disk_free().await }).await
-    }
-
-    pub(crate) async fn leader(&self) -> Result<pb::LeaderReply> {
-        self.ask_first(|core| async move { core.masters.leader().await }).await
-    }
-
-    pub(crate) async fn cluster_status(&self) -> Result<pb::ClusterStatusReply> {
-        self.ask_all(
-            |core| async move { core.masters.cluster_status().await },
-            |all, volume, its| add_status(all, volume, &its),
-        )
-        .await
-    }
-
-    pub(crate) async fn cluster_details(&self) -> Result<ClusterDetails> {
-        self.ask_all(|core| async move { core.masters.cluster_details().await }, add_details).await
+    forward! {
+        disk_free() -> Vec<pb::ServerStatus> => ask_first;
+        leader() -> pb::LeaderReply => ask_first;
+        cluster_status() -> pb::ClusterStatusReply
+            => ask_all merge |all, volume, its| add_status(all, volume, &its);
+        cluster_details() -> ClusterDetails => ask_all merge add_details;
+        check_status() -> pb::CheckStatus => ask_all merge add_check_status;
     }
 
     #[gfs_transport::boxed]
@@ -121,10 +110,6 @@ impl Scope {
             all.holders.extend(its.holders);
         };
         self.ask_all(|core| async move { core.masters.space_usage().await }, add).await
-    }
-
-    pub(crate) async fn check_status(&self) -> Result<pb::CheckStatus> {
-        self.ask_all(|core| async move { core.masters.check_status().await }, add_check_status).await
     }
 
     pub(crate) async fn compare_states(&self) -> Result<pb::StateComparison> {

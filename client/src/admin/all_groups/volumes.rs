@@ -1,11 +1,12 @@
 //! Lists, selects, attaches and removes volumes.
 
-use gfs_transport::leader::Master;
 use gfs_types::path::FilePath;
 use gfs_types::volume::Volume;
 use gfs_types::{Error, Result, pb};
 
 use super::{Scope, Selection, with_last_error};
+
+use crate::state::rpc::rpc;
 
 impl Scope {
     /// The scope of the volume with this path, or of the root group alone.
@@ -50,8 +51,7 @@ impl Scope {
         }
         let volume = find_by_path(volumes, &parse_path(path)?)?;
         let request = pb::RemoveVolumeRequest { volume: volume.group.number(), lost };
-        let remove = move |master: Master| async move { master.volumes().remove(request).await };
-        with_last_error(self.root.masters.change_setting(remove)).await?;
+        with_last_error(self.root.masters.change_setting(rpc!(volumes.remove(request)))).await?;
         // The volume is removed also if this fails. Later calls fetch the list again.
         self.root.refresh_volumes().await.ok();
         Ok(())
@@ -61,11 +61,7 @@ impl Scope {
     pub(crate) async fn attach_volume(&self, path: &str, masters: &[String]) -> Result<()> {
         let request =
             pb::AttachVolumeRequest { path: parse_path(path)?.to_string(), masters: masters.to_vec() };
-        let attach = |master: Master| {
-            let request = request.clone();
-            async move { master.volumes().attach(request).await }
-        };
-        with_last_error(self.root.masters.change_setting(attach)).await?;
+        with_last_error(self.root.masters.change_setting(rpc!(volumes.attach(request)))).await?;
         self.root.refresh_volumes().await.ok();
         Ok(())
     }

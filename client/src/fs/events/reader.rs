@@ -3,12 +3,14 @@
 use std::collections::VecDeque;
 
 use futures::stream::{self, BoxStream, StreamExt};
+use gfs_transport::trace;
 use gfs_types::id::EntryId;
 use gfs_types::pb;
 
 use super::bookmark::EventBookmark;
 use super::event::Event;
 use crate::fs::{Cause, Error, ErrorKind, Gfs, Result, impl_into_future};
+use crate::state::rpc::rpc;
 use crate::values::address::At;
 
 impl Gfs {
@@ -37,12 +39,24 @@ impl Gfs {
     }
 
     async fn begin_watching(&self, at: &At) -> Result<pb::WatchDirectoryReply> {
-        self.read_in_group(at, |core, at| async move { core.masters.watch_directory(&at).await }).await
+        self.read_in_group(at, |core, at| async move {
+            let request = pb::WatchDirectoryRequest { at: Some(at.to_request_address(true)?) };
+            core.masters.ask_upgraded_leader(rpc!(events.watch(request))).await
+        })
+        .await
     }
 
     pub(super) async fn read_events(&self, request: &pb::ReadEventsRequest) -> Result<pb::ReadEventsReply> {
         let at = At::from(EntryId::from_raw(request.directory));
-        self.read_in_group(&at, |core, _| async move { core.masters.read_events(request).await }).await
+        self.read_in_group(&at, |core, _| async move {
+            // A wait is no slow operation, so it has no trace.
+            let page =
+                trace::scope(None, core.masters.ask_upgraded_leader(rpc!(events.read(request)))).await?;
+            // A lookup after an event must not find an older state.
+            core.masters.observe_rev(page.rev);
+            Ok(page)
+        })
+        .await
     }
 }
 

@@ -5,7 +5,11 @@ use gfs_types::pb;
 
 use crate::admin::all_groups::Scope;
 use crate::fs::{Gfs, Result, run_read};
+use crate::state::core::Core;
+use crate::state::rpc::rpc;
 use crate::values::address::At;
+
+use std::sync::Arc;
 
 /// The queues of webhooks in all groups of masters. Each call can be repeated.
 #[derive(Clone, Debug)]
@@ -33,9 +37,10 @@ impl WebhookQueues {
     }
     async fn set(&self, request: pb::SetEventQueueRequest) -> Result<()> {
         let (at, request) = (At::from(EntryId::from_raw(request.directory)), &request);
-        self.0
-            .change_in_group(&at, |core, _| async move { core.masters.set_event_queue(request).await })
-            .await
+        let set = |core: Arc<Core>, _| async move {
+            core.masters.ask_upgraded_leader(rpc!(events.set_queue(request))).await.map(drop)
+        };
+        self.0.change_in_group(&at, set).await
     }
 
     /// All queues. Fails if a volume does not answer.
@@ -62,6 +67,9 @@ impl WebhookQueues {
     /// Takes or keeps the duty to send, and returns the queue afterwards.
     pub async fn note_delivery(&self, request: &pb::NoteDeliveryRequest) -> Result<pb::EventQueue> {
         let at = At::from(EntryId::from_raw(request.directory));
-        self.0.change_in_group(&at, |core, _| async move { core.masters.note_delivery(request).await }).await
+        let note = |core: Arc<Core>, _| async move {
+            core.masters.ask_upgraded_leader(rpc!(events.note_delivery(request))).await
+        };
+        self.0.change_in_group(&at, note).await
     }
 }

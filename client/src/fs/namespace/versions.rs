@@ -6,9 +6,13 @@ use gfs_types::versions::{VersionId, Versioning};
 
 use crate::fs::{Content, Error, ErrorKind, Gfs, Result, impl_into_future};
 use crate::namespace::versions::{FileVersion, VersionPage};
+use crate::state::core::Core;
+use crate::state::rpc::change_rpc;
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
 use crate::values::versions::{ObjectLock, Retention};
+
+use std::sync::Arc;
 
 /// [`Gfs::file_version`] with its options.
 #[derive(Clone, Debug)]
@@ -156,12 +160,15 @@ impl RemoveVersion {
     }
     async fn run(self) -> Result<()> {
         let request = &self.request;
-        self.fs
-            .change_in_group(
-                &self.at,
-                |core, at| async move { core.masters.remove_version(at, request).await },
-            )
-            .await
+        let remove = |core: Arc<Core>, at: At| async move {
+            let request =
+                pb::RemoveVersionRequest { at: Some(at.to_request_address(false)?), ..request.clone() };
+            let reply =
+                core.masters.change_upgraded(core.timeout(), change_rpc!(versions.remove(request))).await?;
+            core.masters.observe_rev(reply.rev);
+            Ok(())
+        };
+        self.fs.change_in_group(&self.at, remove).await
     }
 }
 impl_into_future!(RemoveVersion -> ());
@@ -199,9 +206,11 @@ impl Retain {
     }
     async fn run(self) -> Result<Attributes> {
         let request = &self.request;
-        self.fs
-            .change_in_group(&self.at, |core, at| async move { core.masters.retain(at, request).await })
-            .await
+        let retain = |core: Arc<Core>, at: At| async move {
+            let request = pb::RetainRequest { at: Some(at.to_request_address(false)?), ..*request };
+            core.masters.change_entry(change_rpc!(versions.retain(request))).await
+        };
+        self.fs.change_in_group(&self.at, retain).await
     }
 }
 impl_into_future!(Retain -> Attributes);
@@ -248,11 +257,8 @@ impl Gfs {
         versioning: Versioning,
     ) -> Result<Attributes> {
         let versioning = Some(pb::Versioning::from(versioning).into());
-        self.configure_versions(
-            directory.into(),
-            &pb::ConfigureVersionsRequest { versioning, ..Default::default() },
-        )
-        .await
+        let request = pb::ConfigureVersionsRequest { versioning, ..Default::default() };
+        self.configure_versions(directory.into(), &request).await
     }
 
     /// Gives an empty directory versions and an object lock, or changes the settings of its lock. A lock can't be taken
@@ -262,19 +268,15 @@ impl Gfs {
     /// [`NotEmpty`](ErrorKind::NotEmpty); [`InvalidInput`](ErrorKind::InvalidInput) if the default retention is 0 or
     /// longer than the longest, or as for [`Gfs::set_versioning`].
     pub async fn set_object_lock(&self, directory: impl Into<At>, lock: ObjectLock) -> Result<Attributes> {
-        let lock = Some(lock.to_message());
-        self.configure_versions(
-            directory.into(),
-            &pb::ConfigureVersionsRequest { lock, ..Default::default() },
-        )
-        .await
+        let request = pb::ConfigureVersionsRequest { lock: Some(lock.to_message()), ..Default::default() };
+        self.configure_versions(directory.into(), &request).await
     }
 
     async fn configure_versions(&self, at: At, request: &pb::ConfigureVersionsRequest) -> Result<Attributes> {
-        self.change_in_group(
-            &at,
-            |core, at| async move { core.masters.configure_versions(at, request).await },
-        )
+        self.change_in_group(&at, |core, at| async move {
+            let request = pb::ConfigureVersionsRequest { at: Some(at.to_request_address(true)?), ..*request };
+            core.masters.change_entry(change_rpc!(versions.configure(request))).await
+        })
         .await
     }
 
@@ -324,7 +326,14 @@ impl Gfs {
     /// # Errors
     /// [`InvalidInput`](ErrorKind::InvalidInput) if no directory above the path has versions.
     pub async fn mark_deleted(&self, at: impl Into<At>) -> Result<VersionId> {
-        self.change_in_group(&at.into(), |core, at| async move { core.masters.mark_deleted(at).await }).await
+        self.change_in_group(&at.into(), |core, at| async move {
+            let request = pb::MarkDeletedRequest { request: None, at: Some(at.to_request_address(false)?) };
+            let reply =
+                core.masters.change_upgraded(core.timeout(), change_rpc!(versions.mark(request))).await?;
+            core.masters.observe_rev(reply.rev);
+            Ok(reply.marker.unwrap_or_default().into())
+        })
+        .await
     }
 
     /// Removes one version of a path: a file goes to the trash. If it was the latest version, the next one takes its place in
@@ -351,11 +360,12 @@ impl Gfs {
         at: impl Into<At>,
         version: impl Into<Option<VersionId>>,
     ) -> Result<Attributes> {
-        let version = version.into();
-        self.change_in_group(
-            &at.into(),
-            |core, at| async move { core.masters.restore_version(at, version).await },
-        )
+        let version = version.into().map(Into::into);
+        self.change_in_group(&at.into(), |core, at| async move {
+            let at = Some(at.to_request_address(false)?);
+            let request = pb::RestoreVersionRequest { request: None, at, version };
+            core.masters.change_entry(change_rpc!(versions.restore(request))).await
+        })
         .await
     }
 

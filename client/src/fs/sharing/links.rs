@@ -2,12 +2,12 @@
 
 use std::time::{Duration, SystemTime};
 
-use gfs_transport::leader::Master;
 use gfs_types::access::expiry::to_system_time;
 use gfs_types::access::{Fingerprint, LinkSecret, random_secret};
 use gfs_types::pb;
 
 use crate::fs::{At, Cause, EntryId, Gfs, Result, impl_into_future, run_change, run_read};
+use crate::state::rpc::rpc;
 
 /// A link with which anybody can read one file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -87,8 +87,7 @@ impl Share {
                 lifetime_ms: u64::try_from(self.lifetime.as_millis()).unwrap_or(u64::MAX),
                 key: self.key.clone(),
             };
-            let ask = |master: Master| async move { master.sharing().add_link(request.clone()).await };
-            let reply = self.fs.core().masters.ask_upgraded_leader(ask).await?;
+            let reply = self.fs.core().masters.ask_upgraded_leader(rpc!(sharing.add_link(request))).await?;
             let authority = reply.contact.unwrap_or_default().authorities.pop();
             let authority = authority.ok_or_else(|| Cause::internal("the masters have named no CA"))?;
             let link = ShareLink::from_wire(reply.link.unwrap_or_default());
@@ -120,8 +119,7 @@ impl Gfs {
             let mut request = pb::ListLinksRequest { path: path.to_owned(), ..Default::default() };
             loop {
                 let asked = &request;
-                let ask = |master: Master| async move { master.sharing().list_links(asked.clone()).await };
-                let page = self.core().masters.ask_upgraded_leader(ask).await?;
+                let page = self.core().masters.ask_upgraded_leader(rpc!(sharing.list_links(asked))).await?;
                 links.extend(page.links.into_iter().map(ShareLink::from_wire));
                 if page.next <= request.after {
                     links.sort_by(|one, other| (&one.path, one.created).cmp(&(&other.path, other.created)));
@@ -138,9 +136,7 @@ impl Gfs {
     /// # Errors
     /// [`NotFound`](crate::fs::ErrorKind::NotFound) if it has ended already.
     pub async fn revoke_share_link(&self, id: &str) -> Result<()> {
-        let ask = |master: Master| async move {
-            master.sharing().revoke_link(pb::RevokeLinkRequest { id: id.to_owned() }).await
-        };
+        let ask = rpc!(sharing.revoke_link(pb::RevokeLinkRequest { id: id.to_owned() }));
         run_change("", self.core().masters.ask_upgraded_leader(ask)).await.map(drop)
     }
 }

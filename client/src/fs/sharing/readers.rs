@@ -6,6 +6,7 @@ use gfs_types::pb;
 
 use crate::fs::{At, Gfs, Result, User};
 use crate::state::master_group::unimplemented_to_not_upgraded;
+use crate::state::rpc::rpc;
 
 /// What the masters let a user do with a file or directory, as long as the user's token is valid.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -74,9 +75,7 @@ impl Gfs {
                 let after = all.last().map(|last| last.user.name.clone()).unwrap_or_default();
                 let at = Some(at.to_request_address(true)?);
                 let request = &pb::ListUserAccessRequest { at, after, only: only.to_owned() };
-                let ask =
-                    |master: Master| async move { master.sharing().list_user_access(request.clone()).await };
-                let page = core.masters.ask_upgraded_leader(ask).await?;
+                let page = core.masters.ask_upgraded_leader(rpc!(sharing.list_user_access(request))).await?;
                 let is_last = !page.more || page.users.is_empty();
                 all.extend(page.users.into_iter().map(
                     |pb::UserAccess { user, may_read, may_enter, reason }| UserAccess {

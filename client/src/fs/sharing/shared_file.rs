@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use gfs_transport::leader::Master;
 use gfs_types::access::LinkSecret;
 use gfs_types::id::ChunkIndex;
 use gfs_types::pb;
@@ -15,6 +14,7 @@ use crate::file::open_file::OpenFile;
 use crate::file::read::read_range;
 use crate::fs::{Cause, EntryId, Masters, Result, run_read};
 use crate::state::file_state::FileEnd;
+use crate::state::rpc::rpc;
 use crate::values::client_options::Options;
 
 /// Maximum length of one read.
@@ -48,8 +48,7 @@ impl SharedFile {
         let masters = masters.into().0;
         let open = async {
             let core = connect_with_link(&masters, Options { patience, ..Options::default() }, link).await?;
-            let ask =
-                |master: Master| async move { master.sharing().open_link(pb::OpenLinkRequest {}).await };
+            let ask = rpc!(sharing.open_link(pb::OpenLinkRequest {}));
             let about = core.masters.ask_upgraded_leader(ask).await?;
             let file = OpenFile::by_id(&core, EntryId::from_raw(about.file));
             if about.length > 0 {
