@@ -61,14 +61,14 @@ impl<'a, T: Send + 'static> HedgedRead<'a, T> {
         };
         if self.in_flight.is_empty() {
             self.in_flight.push(send(self.unasked.next()?, false));
-            core.latencies.count_read();
+            core.replica_choice.latencies().count_read();
         }
-        let mut hedge_after = core.latencies.hedge_after(self.size);
+        let mut hedge_after = core.replica_choice.latencies().hedge_after(self.size);
         while let Some(delay) = hedge_after.filter(|_| !self.unasked.as_slice().is_empty()) {
             if let Ok(attempt) = timeout(delay, poll_fn(|cx| self.poll_requests(cx))).await {
                 return Some(attempt);
             }
-            if core.latencies.take_hedge() {
+            if core.replica_choice.latencies().take_hedge() {
                 self.in_flight.push(send(self.unasked.next()?, true));
             }
             hedge_after = delay.checked_mul(2);
@@ -86,9 +86,9 @@ impl<'a, T: Send + 'static> HedgedRead<'a, T> {
         // Without the wait before a hedge, which would raise the median and so the next wait.
         let took = self.core.now().since(request.sent_at);
         if reply.is_ok() {
-            self.core.latencies.record(self.size, took);
+            self.core.replica_choice.latencies().record(self.size, took);
             if request.is_hedge {
-                self.core.latencies.count_won_hedge();
+                self.core.replica_choice.latencies().count_won_hedge();
             }
             for loser in self.in_flight.drain(..) {
                 watch_loser(self.core, loser, took);
@@ -102,7 +102,7 @@ impl<'a, T: Send + 'static> HedgedRead<'a, T> {
 /// would look like a hiccup, and a handshake that takes longer than a hedge would never end.
 fn watch_loser<T: Send + 'static>(core: &Core, loser: Request<T>, winner_took: Duration) {
     let Request { server, sent_at, mut reply, .. } = loser;
-    let (latencies, clock) = (core.latencies.clone(), core.environment.clock.clone());
+    let (latencies, clock) = (core.replica_choice.latencies().clone(), core.environment.clock.clone());
     let mut waited = core.now().since(sent_at);
     let mut check_at = late_limit(winner_took, SLOW_WAIT_MIN).max(waited);
     core.runtime.spawn(async move {

@@ -14,7 +14,7 @@ impl Core {
     /// The order in which data is pushed through the members of a lease. Unresponsive servers come last: the
     /// server before them in the chain then reports whether it can reach them.
     pub(crate) fn push_order(&self, lease: &Lease) -> Vec<Peer> {
-        let servers = shuffle_by_seed(&lease.replicas, self.seed ^ lease.handle.raw());
+        let servers = self.replica_choice.shuffle(lease.handle, &lease.replicas);
         let host = self.options.host.as_deref().unwrap_or_default();
         let mut chain = chain_by_distance(host, servers);
         self.cache.move_avoided_last(&mut chain, self.now());
@@ -37,10 +37,10 @@ impl Core {
     /// unresponsive servers last. The order of the others is random, but fixed for each chunk, so that one
     /// server's read-ahead serves a whole stream.
     pub(crate) fn read_order(&self, handle: ChunkHandle, replicas: &[Server]) -> Vec<Server> {
-        let mut servers = shuffle_by_seed(replicas, self.seed ^ handle.raw());
+        let mut servers = self.replica_choice.shuffle(handle, replicas);
         match &self.options.host {
             Some(host) => servers.sort_by_key(|server| server.host() != host),
-            None => servers.sort_by_key(|server| !self.local_host.is_local(server.host())),
+            None => servers.sort_by_key(|server| !self.replica_choice.is_local(server.host())),
         }
         self.cache.move_avoided_last(&mut servers, self.now());
         servers
@@ -55,7 +55,7 @@ impl Core {
             let holder = shards.holder_of(offset);
             servers.sort_by_key(|server| (Some(server.id) != holder, shards.is_holder(server.id)));
         }
-        self.latencies.move_slow_last(&mut servers, now);
+        self.replica_choice.latencies().move_slow_last(&mut servers, now);
         self.cache.move_avoided_last(&mut servers, now);
         servers
     }
@@ -68,20 +68,6 @@ impl Server {
     pub(crate) fn host(&self) -> &str {
         self.address.rsplit_once(':').map_or(&self.address, |(host, _)| host)
     }
-}
-
-fn shuffle_by_seed(servers: &[Server], seed: u64) -> Vec<Server> {
-    let mut servers = servers.to_vec();
-    servers.sort_by_key(|server| scramble_bits(scramble_bits(seed) ^ server.id.raw()));
-    servers
-}
-
-/// Scatters the bits of a number (splitmix64).
-fn scramble_bits(number: u64) -> u64 {
-    let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    number ^ (number >> 31)
 }
 
 /// Orders servers into a chain: each server forwards to the closest one that does not have the data yet (GFS
@@ -121,6 +107,7 @@ mod tests {
 
     use super::*;
     use crate::fake::Fake;
+    use crate::state::replica_choice::shuffle_by_seed;
     use crate::values::client_options::Options;
     use crate::values::data_shards::DataShards;
 

@@ -1,7 +1,6 @@
 //! Begins and ends a connection to a cluster.
 
-use std::sync::atomic::{AtomicU32, AtomicU64};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use futures::future::join_all;
 use gfs_transport::Environment;
@@ -18,14 +17,14 @@ use tokio_util::sync::CancellationToken;
 use crate::chunk::renewals;
 use crate::connect::tell;
 use crate::file::hold_open;
-use crate::state::core::{Core, HeldFiles};
-use crate::state::latencies::Latencies;
+use crate::state::core::{Core, RecordIds, VolumeCores};
 use crate::state::local_host::LocalHost;
 use crate::state::location_cache::Cache;
 use crate::state::master_group::MasterGroup;
+use crate::state::replica_choice::ReplicaChoice;
+use crate::state::reporter::host_name;
 use crate::state::session::Sessions;
 use crate::state::session::scope::{Fence, SessionScope};
-use crate::state::spare_drafts::SpareDrafts;
 use crate::state::volume_list::VolumeList;
 use crate::state::write_budget::WriteBudget;
 use crate::values::client_options::Options;
@@ -86,32 +85,24 @@ async fn start_for_root_group(
     links.set_identity(cluster, None);
     links.set_notebook(masters.notebook());
     let volumes = Arc::new(VolumeList::new(&masters));
-    let local_host = Arc::new(LocalHost::new(&environment.workers, tell::host_name()));
-    let shared = Shared {
-        links,
-        options,
-        write_budget: Arc::default(),
-        latencies: Arc::default(),
-        local_host,
-        chunk_bytes,
-        volumes,
-        runtime: Handle::current(),
-    };
-    Ok(start(sessions, shared, Group::ROOT, cluster, Weak::new()))
+    let replica_choice = ReplicaChoice::new(LocalHost::new(&environment.workers, host_name()));
+    let (write_budget, runtime) = (Arc::default(), Handle::current());
+    let shared = Shared { links, options, write_budget, replica_choice, chunk_bytes, volumes, runtime };
+    Ok(start(sessions, shared, Group::ROOT, cluster, VolumeCores::default()))
 }
 
 /// A client for a lock: with the same connections and settings, but with sessions and caches of its own.
 pub(crate) fn with_own_session(root: &Core, fence: Fence) -> Arc<Core> {
     let scope = SessionScope { volume: None, fence: Some(fence) };
     let sessions = Arc::new(Sessions::new(&root.environment, &root.masters.channel, root.timeout(), scope));
-    start(sessions, Shared::of(root), Group::ROOT, root.masters.cluster, Weak::new()).0
+    start(sessions, Shared::of(root), Group::ROOT, root.masters.cluster, VolumeCores::default()).0
 }
 
 /// The part of a client that talks to the masters of a volume. Sends no message.
 pub(super) fn start_for_volume(root: &Arc<Core>, volume: &Volume, masters: &MasterChannel) -> Arc<Core> {
     let scope = SessionScope { volume: Some(volume.clone()), fence: root.masters.sessions.fence().cloned() };
     let sessions = Arc::new(Sessions::new(&root.environment, masters, root.timeout(), scope));
-    start(sessions, Shared::of(root), volume.group, volume.cluster, Arc::downgrade(root)).0
+    start(sessions, Shared::of(root), volume.group, volume.cluster, VolumeCores::below(root)).0
 }
 
 /// What all `Core`s of a connection have in common.
@@ -119,8 +110,7 @@ struct Shared {
     links: Links,
     options: Options,
     write_budget: Arc<WriteBudget>,
-    latencies: Arc<Latencies>,
-    local_host: Arc<LocalHost>,
+    replica_choice: ReplicaChoice,
     chunk_bytes: ChunkBytes,
     volumes: Arc<VolumeList>,
     runtime: Handle,
@@ -132,8 +122,7 @@ impl Shared {
             links: core.links.clone(),
             options: core.options.clone(),
             write_budget: core.write_budget.clone(),
-            latencies: core.latencies.clone(),
-            local_host: core.local_host.clone(),
+            replica_choice: core.replica_choice.clone(),
             chunk_bytes: core.chunk_bytes,
             volumes: core.volumes.clone(),
             runtime: core.runtime.clone(),
@@ -147,10 +136,9 @@ fn start(
     shared: Shared,
     group: Group,
     cluster: ClusterId,
-    root: Weak<Core>,
+    volume_cores: VolumeCores,
 ) -> (Arc<Core>, CancellationToken) {
-    let Shared { links, options, write_budget, latencies, local_host, chunk_bytes, volumes, runtime } =
-        shared;
+    let Shared { links, options, write_budget, replica_choice, chunk_bytes, volumes, runtime } = shared;
     let environment = sessions.environment().clone();
     let stop = CancellationToken::new();
     let background = {
@@ -164,34 +152,27 @@ fn start(
     };
     runtime.spawn(background);
     let (cache, due) = Cache::with_renewals();
-    let core = Core {
+    let core = Arc::new(Core {
         group,
-        volumes,
-        volume_cores: Default::default(),
-        root,
-        runtime,
-        environment: environment.clone(),
         masters: MasterGroup::new(cluster, sessions, &options),
-        links,
-        door: Default::default(),
-        cache,
         options,
-        write_budget,
-        latencies,
-        local_host,
-        limited_uid: Default::default(),
         chunk_bytes,
-        seed: environment.random.bits64(),
-        producer: environment.random.bits64(),
-        records: AtomicU64::new(1),
-        leader_can_inherit: false.into(),
-        new_files_in_a_row: AtomicU32::new(0),
-        holds: HeldFiles::default(),
+        runtime,
+        volumes,
+        volume_cores,
+        links,
+        cache,
+        replica_choice: replica_choice.with_seed(environment.random.bits64()),
+        write_budget,
+        record_ids: RecordIds::new(environment.random.bits64()),
+        environment,
+        small_files: Default::default(),
+        holds: Default::default(),
         delegations: Default::default(),
-        spare_drafts: SpareDrafts::default(),
+        reporter: Default::default(),
+        limited_uid: Default::default(),
         _stop: stop.clone().drop_guard(),
-    };
-    let core = Arc::new(core);
+    });
     core.runtime.spawn(hold_open::renew_holds(Arc::downgrade(&core), core.masters.sessions.subscribe()));
     core.runtime.spawn(renewals::renew_entries(Arc::downgrade(&core), due));
     (core, stop)
@@ -207,7 +188,7 @@ impl Core {
     /// Closes the session, unless a file is held or locked, or a call is in progress.
     async fn close_session(&self) {
         if self.holds.ids().is_empty() && !self.masters.sessions.has_locks() {
-            self.delegations.lock().mark_all_lost();
+            self.delegations.mark_all_lost();
             self.masters.sessions.close().await;
         }
     }

@@ -31,7 +31,7 @@ pub(crate) async fn keep_telling(core: Weak<Core>, span_store: Arc<SpanStore>) {
         // A command that is about to end tells its own span, and waits for the answer.
         sleep(PAUSE.saturating_sub(began.elapsed()).max(PAUSE / 10)).await;
         let Some(core) = core.upgrade() else { return };
-        let door = core.door_report();
+        let door = core.reporter.report(&core.masters);
         let is_troubled = door
             .as_ref()
             .is_some_and(|door| door.recent_errors + door.lost_files > 0 || !door.drives.is_empty());
@@ -39,35 +39,12 @@ pub(crate) async fn keep_telling(core: Weak<Core>, span_store: Arc<SpanStore>) {
     }
 }
 
-pub(crate) fn host_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
-}
-
 impl Core {
-    pub(crate) fn door_report(&self) -> Option<pb::DoorReport> {
-        let door = self.door.lock().clone()?;
-        let counts = self.masters.span_store.request_counts();
-        Some(pb::DoorReport {
-            calls: counts.totals.iter().map(|totals| totals.count).sum(),
-            errors: counts.totals.iter().map(|totals| totals.errors).sum(),
-            recent_errors: counts.recent_errors,
-            lost_files: counts.recently_lost_files,
-            session: self.masters.sessions.current().unwrap_or_default().raw(),
-            ..door
-        })
-    }
-
-    /// This client's name in its spans.
-    pub(crate) fn name_in_notes(&self) -> String {
-        let door = self.door.lock().as_ref().map(|door| format!("{} {}", door.kind, door.name));
-        door.unwrap_or_else(|| format!("client {}", host_name()))
-    }
-
     /// Sends the untold spans and this report, if there is anything to send. False if that is worth another try.
     #[gfs_transport::boxed]
     pub(crate) async fn tell(&self, door: Option<pb::DoorReport>) -> bool {
-        let request =
-            pb::TellRequest { notes: self.masters.span_store.take_untold(&self.name_in_notes()), door };
+        let notes = self.masters.span_store.take_untold(&self.reporter.name_in_notes());
+        let request = pb::TellRequest { notes, door };
         if request == pb::TellRequest::default() {
             return true;
         }

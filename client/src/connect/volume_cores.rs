@@ -40,35 +40,23 @@ impl Core {
         if !volume.state.is_in_tree() {
             return Err(Error::NotFound { what: format!("the volume {}, which was removed,", volume.path) });
         }
-        let present = self.volume_cores.borrow().get(&group).cloned();
-        present
-            .filter(|core| core.masters.cluster == volume.cluster)
-            .map_or_else(|| self.add_core(&volume), Ok)
+        self.volume_cores.find(&volume).map_or_else(|| self.add_core(&volume), Ok)
     }
 
     fn add_core(self: &Arc<Self>, volume: &Volume) -> Result<Arc<Self>> {
         // `Gfs::file_by_id` may be called outside of the runtime.
         let _in_runtime = self.runtime.enter();
         let masters = self.masters.channel.to_volume(volume)?;
-        let mut added = Err(Error::internal("a volume has no connection"));
-        self.volume_cores.send_modify(|cores| {
-            // Another call may have been faster.
-            let present =
-                cores.get(&volume.group).filter(|core| core.masters.cluster == volume.cluster).cloned();
-            let core = present.unwrap_or_else(|| {
-                let core = start_for_volume(self, volume, &masters);
-                self.runtime.spawn(follow_volume(Arc::downgrade(&core), volume.masters.clone()));
-                core
-            });
-            cores.insert(volume.group, core.clone());
-            added = Ok(core);
-        });
-        added
+        Ok(self.volume_cores.add(volume, || {
+            let core = start_for_volume(self, volume, &masters);
+            self.runtime.spawn(follow_volume(Arc::downgrade(&core), volume.masters.clone()));
+            core
+        }))
     }
 
     /// This `Core`, and those of the volumes that it has used.
     pub(crate) fn used_cores(self: &Arc<Self>) -> Vec<Arc<Self>> {
-        std::iter::once(self).chain(self.volume_cores.borrow().values()).cloned().collect()
+        std::iter::once(self.clone()).chain(self.volume_cores.all()).collect()
     }
 }
 
@@ -88,8 +76,8 @@ async fn follow_volume(weak: Weak<Core>, mut addresses: Vec<String>) {
         }
         let Some(volume) = core.volumes.find(core.group) else { continue };
         if !volume.state.is_in_tree() {
-            if let Some(root) = core.root.upgrade() {
-                root.volume_cores.send_modify(|cores| drop(cores.remove(&core.group)));
+            if let Some(root) = core.volume_cores.root() {
+                root.volume_cores.remove(core.group);
             }
             return;
         }

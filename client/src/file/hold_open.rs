@@ -74,7 +74,7 @@ impl OpenFile {
     pub(crate) async fn hold(&self) -> Result<Arc<HoldGuard>> {
         let core = &self.core;
         let id = self.id();
-        let turn = core.holds.turns.lock_for(id).lock_owned();
+        let turn = core.holds.turn_of(id).lock_owned();
         let (_one_at_a_time, _) = acquire_within(&*core.environment.clock, turn, core.timeout()).await?;
         if !core.holds.contains(id) {
             request_hold(core, id).await?;
@@ -105,7 +105,7 @@ async fn request_hold(core: &Core, id: EntryId) -> Result<()> {
 
 #[gfs_transport::boxed]
 async fn request_release(core: &Arc<Core>, id: EntryId) -> Result<()> {
-    let turn = core.holds.turns.lock_for(id).lock_owned();
+    let turn = core.holds.turn_of(id).lock_owned();
     let (_one_at_a_time, _) = acquire_within(&*core.environment.clock, turn, core.timeout()).await?;
     if core.holds.contains(id) {
         // Meanwhile another call has asked to hold the file: don't release it.

@@ -7,7 +7,7 @@ use gfs_transport::trace::{RequestCounts, Timing, TrailNote};
 use gfs_types::pb;
 
 use super::{Gfs, ReadCounts};
-use crate::connect::tell::host_name;
+use crate::state::reporter::host_name;
 
 static RELEASE: OnceLock<&str> = OnceLock::new();
 
@@ -50,7 +50,7 @@ impl Door {
             release: Self::release().to_owned(),
             ..Default::default()
         };
-        *fs.core().door.lock() = Some(report);
+        fs.core().reporter.begin(report);
         fs.core().masters.span_store.announce_news();
         Self(fs.clone())
     }
@@ -58,13 +58,13 @@ impl Door {
     /// Lets connections that have not read or written yet share the latencies, hedging budget and read counts of `fs`.
     pub fn share_latencies(fs: &Gfs, new_connections: &[&Gfs]) {
         for connection in new_connections {
-            connection.core().latencies.join(&fs.core().latencies);
+            connection.core().replica_choice.latencies().join(fs.core().replica_choice.latencies());
         }
     }
 
     /// The kind and the name, as in `mount web1/812`.
     pub fn name(&self) -> String {
-        self.0.core().name_in_notes()
+        self.0.core().reporter.name_in_notes()
     }
 
     /// Begins a request of this kind, with a new trace.
@@ -77,7 +77,7 @@ impl Door {
         problems.mark_changed();
         while problems.changed().await.is_ok() {
             let core = self.0.core();
-            core.door.lock().iter_mut().for_each(|report| report.drives.clone_from(&problems.borrow()));
+            core.reporter.set_drives(&problems.borrow());
             core.masters.span_store.announce_news();
         }
     }
@@ -110,7 +110,8 @@ impl Door {
     /// Sends the last report. Waits at most a second for the masters.
     pub async fn close(&self) {
         let core = self.0.core();
-        core.tell(core.door_report().map(|report| pb::DoorReport { ends: true, ..report })).await;
-        *core.door.lock() = None;
+        let report = core.reporter.report(&core.masters);
+        core.tell(report.map(|report| pb::DoorReport { ends: true, ..report })).await;
+        core.reporter.end();
     }
 }

@@ -188,7 +188,7 @@ impl Gfs {
     }
     /// How many reads this connection has sent to chunkservers, and how many it has hedged.
     pub fn read_counts(&self) -> ReadCounts {
-        self.core().latencies.read_counts()
+        self.core().replica_choice.latencies().read_counts()
     }
     /// This client's identity at the masters, and whether the cluster is secured. Older masters count as unsecured.
     ///

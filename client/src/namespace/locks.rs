@@ -85,7 +85,7 @@ impl MasterGroup {
         timeout: Duration,
     ) -> Result<u64> {
         {
-            let _one_at_a_time = self.lock_watch.fencing.lock().await;
+            let _one_at_a_time = self.lock_watch.turn_to_fence().await;
             // Guard returned_after_timeout: a write without an answer must not land when the next holder has the lock.
             if self.sessions.take_doubt() {
                 let changed =
@@ -223,9 +223,7 @@ async fn watch_locks(sessions: Arc<Sessions>, watch: Arc<LockWatch>) {
                     sessions.note_mark(client, reply.mark, reply.rev, Some(asked));
                 }
                 newest_recall = reply.recalls.iter().map(|recall| recall.id).max().unwrap_or(0);
-                watch
-                    .recalls
-                    .send_if_modified(|recalls| std::mem::replace(recalls, reply.recalls) != *recalls);
+                watch.publish_recalls(reply.recalls);
                 if reply.is_confirmed && !sessions.has_locks() && watch.try_stop(requests) {
                     return;
                 }

@@ -1,7 +1,5 @@
 //! Appends records to a file and reads them (GFS §2.7.2).
 
-use std::sync::atomic::Ordering;
-
 use bytes::BytesMut;
 use gfs_types::{Error, Result};
 use tokio::io::AsyncReadExt;
@@ -94,8 +92,8 @@ impl OpenFile {
 
     /// Appends a payload as a record with a new id; returns the id and the position in the file.
     pub(crate) async fn append_record(&self, payload: &[u8]) -> Result<(RecordId, u64)> {
-        let sequence = self.core.records.fetch_add(1, Ordering::Relaxed);
-        let id = RecordId { producer: self.core.producer, sequence };
+        let ids = &self.core.record_ids;
+        let id = RecordId { producer: ids.producer(), sequence: ids.take_sequence() };
         Ok((id, self.append_record_as(id, payload).await?))
     }
 

@@ -1,8 +1,8 @@
-//! State that all parts of a client share, and requests to the masters.
+//! The parts of a client.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -10,24 +10,22 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use gfs_transport::Environment;
 use gfs_transport::link::Links;
 use gfs_transport::retry::Backoff;
-use gfs_types::id::EntryId;
 use gfs_types::size::ChunkBytes;
 use gfs_types::time::Moment;
-use gfs_types::volume::Group;
-use gfs_types::{Error, Result, pb};
-use parking_lot::Mutex;
+use gfs_types::volume::{Group, Volume};
+use gfs_types::{Error, Result};
+use parking_lot::RwLock;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 
-use crate::state::delegations::DelegatedDirectories;
-use crate::state::file_state::KeyedLocks;
-use crate::state::latencies::Latencies;
-use crate::state::local_host::LocalHost;
+use crate::state::delegations::Delegations;
+use crate::state::held_files::HeldFiles;
 use crate::state::location_cache::Cache;
 use crate::state::master_group::MasterGroup;
 use crate::state::recent_answer::RecentAnswer;
-use crate::state::spare_drafts::SpareDrafts;
+use crate::state::replica_choice::ReplicaChoice;
+use crate::state::reporter::Reporter;
+use crate::state::small_files::SmallFiles;
 use crate::state::volume_list::VolumeList;
 use crate::state::write_budget::WriteBudget;
 use crate::values::client_options::Options;
@@ -35,38 +33,25 @@ use crate::values::client_options::Options;
 /// The client of one group of masters. A connection is the root group's `Core`, which owns those of the volumes.
 pub(crate) struct Core {
     pub(crate) group: Group,
-    pub(crate) volumes: Arc<VolumeList>,
-    /// Of the root group: the volumes that calls have needed so far.
-    pub(crate) volume_cores: watch::Sender<BTreeMap<Group, Arc<Self>>>,
-    /// Of a volume: the root group's `Core`.
-    pub(crate) root: Weak<Self>,
+    pub(crate) options: Options,
+    pub(crate) chunk_bytes: ChunkBytes,
+    pub(crate) environment: Environment,
     /// Runs the background tasks.
     pub(crate) runtime: Handle,
-    pub(crate) environment: Environment,
     pub(crate) masters: MasterGroup,
+    pub(crate) volumes: Arc<VolumeList>,
+    pub(crate) volume_cores: VolumeCores,
     pub(crate) links: Links,
-    /// Set if this client is a gateway or a mount, and reports as one.
-    pub(crate) door: Mutex<Option<pb::DoorReport>>,
     pub(crate) cache: Cache,
-    pub(crate) options: Options,
+    pub(crate) replica_choice: ReplicaChoice,
     pub(crate) write_budget: Arc<WriteBudget>,
-    pub(crate) latencies: Arc<Latencies>,
-    pub(crate) local_host: Arc<LocalHost>,
+    pub(crate) record_ids: RecordIds,
+    pub(crate) small_files: SmallFiles,
+    pub(crate) holds: HeldFiles,
+    pub(crate) delegations: Delegations,
+    pub(crate) reporter: Reporter,
     /// The uid of this client's user, if the masters hide the deleted files of others from that user.
     pub(crate) limited_uid: RecentAnswer<Option<u32>>,
-    pub(crate) chunk_bytes: ChunkBytes,
-    /// Random seed: decides which of several equally good servers this client uses.
-    pub(crate) seed: u64,
-    /// Producer id in the records that this client appends (`record/mod.rs`).
-    pub(crate) producer: u64,
-    pub(crate) records: AtomicU64,
-    /// How many uploads in a row replaced no file. After several, small uploads skip the lookup of their target.
-    pub(crate) new_files_in_a_row: AtomicU32,
-    /// Whether the leader keeps the attributes of replaced small files. False from a refusal until the next new drafts.
-    pub(crate) leader_can_inherit: AtomicBool,
-    pub(crate) holds: HeldFiles,
-    pub(crate) delegations: Mutex<DelegatedDirectories>,
-    pub(crate) spare_drafts: SpareDrafts,
     /// Ends the background tasks when the client's last clone is dropped.
     pub(crate) _stop: DropGuard,
 }
@@ -119,30 +104,55 @@ impl Core {
     }
 }
 
-/// The files that this client holds: the masters keep them even after their last name is deleted.
-#[derive(Debug, Default)]
-pub(crate) struct HeldFiles {
-    /// How often each file is held; never 0. Locked briefly, never across `.await`.
-    counts: Mutex<BTreeMap<EntryId, usize>>,
-    /// Allows one hold or release request at a time for each file, so that they reach the masters in order.
-    pub(crate) turns: KeyedLocks<EntryId>,
+/// The links between the `Core` of the root group and those of its volumes.
+#[derive(Default)]
+pub(crate) struct VolumeCores {
+    /// Of the root group: the volumes that calls have needed so far. Locked briefly, never across `.await`.
+    used: RwLock<BTreeMap<Group, Arc<Core>>>,
+    /// Of a volume: the root group's `Core`.
+    root: Weak<Core>,
 }
 
-impl HeldFiles {
-    pub(crate) fn ids(&self) -> Vec<EntryId> {
-        self.counts.lock().keys().copied().collect()
+impl VolumeCores {
+    pub(crate) fn below(root: &Arc<Core>) -> Self {
+        Self { used: RwLock::default(), root: Arc::downgrade(root) }
     }
-    pub(crate) fn contains(&self, id: EntryId) -> bool {
-        self.counts.lock().contains_key(&id)
+    pub(crate) fn root(&self) -> Option<Arc<Core>> {
+        self.root.upgrade()
     }
-    pub(crate) fn increment(&self, id: EntryId) {
-        *self.counts.lock().entry(id).or_default() += 1;
+    pub(crate) fn all(&self) -> Vec<Arc<Core>> {
+        self.used.read().values().cloned().collect()
     }
-    /// Returns whether that was the last hold of the file.
-    pub(crate) fn decrement(&self, id: EntryId) -> bool {
-        let mut counts = self.counts.lock();
-        let Some(count) = counts.get_mut(&id) else { return false };
-        *count -= 1;
-        *count == 0 && counts.remove(&id).is_some()
+    pub(crate) fn find(&self, volume: &Volume) -> Option<Arc<Core>> {
+        self.used.read().get(&volume.group).filter(|core| core.masters.cluster == volume.cluster).cloned()
+    }
+    /// Calls `start`, unless another call has been faster.
+    pub(crate) fn add(&self, volume: &Volume, start: impl FnOnce() -> Arc<Core>) -> Arc<Core> {
+        let mut used = self.used.write();
+        let present = used.get(&volume.group).filter(|core| core.masters.cluster == volume.cluster);
+        let core = present.cloned().unwrap_or_else(start);
+        used.insert(volume.group, core.clone());
+        core
+    }
+    pub(crate) fn remove(&self, group: Group) {
+        self.used.write().remove(&group);
+    }
+}
+
+/// Gives out the ids of the records that this client appends (`record/mod.rs`).
+pub(crate) struct RecordIds {
+    producer: u64,
+    next: AtomicU64,
+}
+
+impl RecordIds {
+    pub(crate) fn new(producer: u64) -> Self {
+        Self { producer, next: AtomicU64::new(1) }
+    }
+    pub(crate) fn producer(&self) -> u64 {
+        self.producer
+    }
+    pub(crate) fn take_sequence(&self) -> u64 {
+        self.next.fetch_add(1, Ordering::Relaxed)
     }
 }

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use gfs_types::id::EntryId;
-use gfs_types::time::{Moment, VALIDITY};
+use gfs_types::pb;
+use gfs_types::time::{Clock, Moment, VALIDITY};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,28 +20,129 @@ pub(crate) enum DelegationState {
     Lost,
 }
 
+/// Locked briefly, never across `.await`.
 #[derive(Debug, Default)]
-pub(crate) struct DelegatedDirectories {
-    pub(crate) directories: BTreeMap<EntryId, watch::Sender<DelegationState>>,
-    /// Directories whose delegation was requested.
-    pub(crate) asked: BTreeSet<EntryId>,
-    /// Directories to give back.
-    pub(crate) returning: BTreeSet<EntryId>,
-    /// Reserved ids that were not used yet.
-    pub(crate) ids: Range<u64>,
-    /// The session that has the delegations.
+pub(crate) struct Delegations(Mutex<DelegatedDirectories>);
+
+/// What the masters have answered to a request for a delegation.
+pub(crate) struct Granted {
+    pub(crate) directory: EntryId,
     pub(crate) session: u64,
+    pub(crate) sent: Moment,
+    /// Newly reserved ids, if any.
+    pub(crate) ids: Range<u64>,
+}
+
+impl Delegations {
+    /// Notes a request, and returns how many reserved ids are left. `None` if the directory is requested, delegated or
+    /// being given back already.
+    pub(crate) fn begin_request(&self, directory: EntryId) -> Option<u64> {
+        let mut all = self.0.lock();
+        let is_known = all.directories.contains_key(&directory) || all.returning.contains(&directory);
+        (!is_known && all.asked.insert(directory)).then(|| all.ids.end - all.ids.start)
+    }
+    pub(crate) fn end_request(&self, directory: EntryId) {
+        self.0.lock().asked.remove(&directory);
+    }
+
+    /// Returns whether the caller must start the task that watches the delegations.
+    pub(crate) fn add(
+        &self,
+        granted: Granted,
+        state: watch::Sender<DelegationState>,
+        clock: &dyn Clock,
+    ) -> bool {
+        let mut all = self.0.lock();
+        all.extend_validity(granted.session, granted.sent, clock.moment());
+        if !granted.ids.is_empty() {
+            all.ids = granted.ids;
+        }
+        all.directories.insert(granted.directory, state);
+        !std::mem::replace(&mut all.is_watched, true)
+    }
+
+    pub(crate) fn valid_until(&self) -> Moment {
+        self.0.lock().until
+    }
+    pub(crate) fn take_reserved_id(&self) -> Option<EntryId> {
+        self.0.lock().ids.next().map(EntryId::from_raw)
+    }
+    pub(crate) fn mark_all_lost(&self) {
+        self.0.lock().mark_all_lost();
+    }
+
+    /// Ends the delegation that has this state. Returns a runtime if the caller must start the task that gives back.
+    pub(crate) fn end(&self, directory: EntryId, state: &watch::Receiver<DelegationState>) -> Option<Handle> {
+        let mut all = self.0.lock();
+        // If the directory was delegated again meanwhile, leave the newer delegation alone.
+        all.directories.get(&directory).filter(|newest| newest.subscribe().same_channel(state))?;
+        all.directories.remove(&directory);
+        all.give_back(directory)
+    }
+
+    /// The session, and the directories to give back. After `None` the task that gives back must end.
+    pub(crate) fn next_to_give_back(&self) -> Option<(u64, Vec<u64>)> {
+        let mut all = self.0.lock();
+        all.is_returning = !all.returning.is_empty();
+        all.is_returning.then(|| (all.session, all.returning.iter().map(|id| id.raw()).collect()))
+    }
+    pub(crate) fn note_given_back(&self, directories: &[u64]) {
+        self.0.lock().returning.retain(|directory| !directories.contains(&directory.raw()));
+    }
+
+    /// After `None` the task that watches must end.
+    pub(crate) fn next_watch_request(&self) -> Option<pb::WatchRequest> {
+        let mut all = self.0.lock();
+        all.is_watched = !all.directories.is_empty();
+        let wanted = all.directories.iter().filter(|(_, state)| *state.borrow() == DelegationState::Wanted);
+        let returning = wanted.map(|(id, _)| id).chain(&all.returning).map(|id| id.raw()).collect();
+        all.is_watched.then_some(pb::WatchRequest { client: all.session, returning })
+    }
+
+    /// Notes the answer to a watch request that was sent at `sent`. The result is that of [`Self::end`].
+    pub(crate) fn renew(
+        &self,
+        session: u64,
+        sent: Moment,
+        wanted: Vec<u64>,
+        clock: &dyn Clock,
+    ) -> Option<Handle> {
+        let (mut all, mut runtime) = (self.0.lock(), None);
+        all.extend_validity(session, sent, clock.moment());
+        for directory in wanted.into_iter().map(EntryId::from_raw) {
+            if let Some(state) = all.directories.get(&directory) {
+                state.send_replace(DelegationState::Wanted);
+            } else if !all.asked.contains(&directory) {
+                // This client missed the reply that granted this delegation. Give it back.
+                runtime = all.give_back(directory).or(runtime);
+            }
+        }
+        runtime
+    }
+}
+
+#[derive(Debug, Default)]
+struct DelegatedDirectories {
+    directories: BTreeMap<EntryId, watch::Sender<DelegationState>>,
+    /// Directories whose delegation was requested.
+    asked: BTreeSet<EntryId>,
+    /// Directories to give back.
+    returning: BTreeSet<EntryId>,
+    /// Reserved ids that were not used yet.
+    ids: Range<u64>,
+    /// The session that has the delegations.
+    session: u64,
     /// Until when the delegations are valid. After that, the masters let other clients add names.
-    pub(crate) until: Moment,
+    until: Moment,
     /// Whether `renew_and_watch_delegations` runs. `is_returning`: whether `give_back_dropped_delegations` runs.
-    pub(crate) is_watched: bool,
-    pub(crate) is_returning: bool,
+    is_watched: bool,
+    is_returning: bool,
 }
 
 impl DelegatedDirectories {
     /// Extends the delegations after the masters have answered a request that was sent at `sent`. If the delegations
     /// had expired before, they are lost: other clients may have added names.
-    pub(crate) fn extend_validity(&mut self, session: u64, sent: Moment, now: Moment) {
+    fn extend_validity(&mut self, session: u64, sent: Moment, now: Moment) {
         if now >= self.until || session != self.session {
             self.mark_all_lost();
         }
@@ -50,9 +154,16 @@ impl DelegatedDirectories {
         self.until = self.until.max(sent.plus(VALIDITY));
     }
     /// Notes that other clients may have added names.
-    pub(crate) fn mark_all_lost(&mut self) {
+    fn mark_all_lost(&mut self) {
         for state in std::mem::take(&mut self.directories).into_values() {
             state.send_replace(DelegationState::Lost);
         }
+    }
+
+    fn give_back(&mut self, directory: EntryId) -> Option<Handle> {
+        // Without a tokio runtime the program is about to end. The delegation then ends with the session.
+        let runtime = Handle::try_current().ok()?;
+        self.returning.insert(directory);
+        (!std::mem::replace(&mut self.is_returning, true)).then_some(runtime)
     }
 }

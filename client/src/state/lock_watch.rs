@@ -8,9 +8,8 @@ use tokio::sync::watch;
 pub(crate) struct LockWatch {
     state: Mutex<WatchState>,
     /// What other clients want, by the leader's last answer.
-    pub(crate) recalls: watch::Sender<Vec<pb::LockRecall>>,
-    /// Held while the client waits for the end of an old mark.
-    pub(crate) fencing: tokio::sync::Mutex<()>,
+    recalls: watch::Sender<Vec<pb::LockRecall>>,
+    fencing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -27,6 +26,17 @@ pub(crate) struct LockRequests {
 }
 
 impl LockWatch {
+    pub(crate) fn subscribe_to_recalls(&self) -> watch::Receiver<Vec<pb::LockRecall>> {
+        self.recalls.subscribe()
+    }
+    pub(crate) fn publish_recalls(&self, new: Vec<pb::LockRecall>) {
+        self.recalls.send_if_modified(|recalls| std::mem::replace(recalls, new) != *recalls);
+    }
+
+    /// Hold the result while the client waits for the end of an old mark.
+    pub(crate) fn turn_to_fence(&self) -> impl Future<Output = tokio::sync::MutexGuard<'_, ()>> {
+        self.fencing.lock()
+    }
     /// Returns whether the caller must start the task.
     pub(crate) fn begin_request(&self) -> bool {
         let mut state = self.state.lock();

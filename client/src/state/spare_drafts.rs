@@ -1,6 +1,7 @@
 //! A stock of drafts (a handle and servers each) that a master has chosen in advance. A client that stores many small
 //! files in a directory requests several at once.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_types::cache::BoundedCache;
@@ -35,9 +36,8 @@ pub(crate) struct SpareDrafts {
     kept: Mutex<BoundedCache<Placement, KeptDrafts, PLACES_MAX>>,
     /// The replication that new files in some directories inherit, and when a master was asked. With it, these directories share drafts.
     replications: Mutex<BoundedCache<EntryId, (u32, Moment), PLACES_MAX>>,
-    /// Held while asking a master, so that concurrent calls share its answer.
-    pub(crate) asking: KeyedLocks<Placement>,
-    pub(crate) late: LateWriters,
+    asking: KeyedLocks<Placement>,
+    late: LateWriters,
 }
 
 #[derive(Debug)]
@@ -57,6 +57,16 @@ impl SpareDrafts {
         let mut all = self.kept.lock();
         let kept = all.get(place).filter(|kept| now.since(kept.named) < LIFE).ok_or(1_u32)?;
         kept.drafts.pop().ok_or((4 * kept.asked).min(DRAFTS_MAX))
+    }
+
+    /// Hold this while asking a master, so that concurrent calls share its answer.
+    pub(crate) fn turn_to_ask(&self, place: &Placement) -> Arc<tokio::sync::Mutex<()>> {
+        self.asking.lock_for(place.clone())
+    }
+
+    /// The servers that have delayed drafts, the slowest first.
+    pub(crate) fn late_servers(&self, now: Moment) -> Vec<u64> {
+        self.late.slowest_first(now)
     }
 
     /// Keeps the drafts that are left of a master's answer to a request for `asked` drafts.

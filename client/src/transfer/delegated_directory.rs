@@ -14,12 +14,11 @@ use gfs_types::path::Name;
 use gfs_types::time::VALIDITY;
 use gfs_types::versions::{VersionId, Versioning};
 use gfs_types::{Error, Result, pb};
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::file::open_file::OpenFile;
 use crate::state::core::Core;
-use crate::state::delegations::{DelegatedDirectories, DelegationState};
+use crate::state::delegations::{DelegationState, Granted};
 use crate::state::master_group::capabilities::Capability;
 use crate::state::master_group::old_masters_error;
 use crate::state::rpc::change_rpc;
@@ -51,15 +50,8 @@ impl Core {
         if core.masters.lacks(Capability::Delegations) {
             return Err(old_masters_error());
         }
-        let ids = {
-            let mut delegations = core.delegations.lock();
-            let is_known = delegations.directories.contains_key(&directory)
-                || delegations.returning.contains(&directory);
-            if is_known || !delegations.asked.insert(directory) {
-                return Ok(None);
-            }
-            if delegations.ids.end - delegations.ids.start < IDS_LOW { IDS } else { 0 }
-        };
+        let Some(ids_left) = core.delegations.begin_request(directory) else { return Ok(None) };
+        let ids = if ids_left < IDS_LOW { IDS } else { 0 };
         let _asked = PendingDelegation { core, directory };
         let sent = core.now();
         let session = AtomicU64::new(0);
@@ -74,19 +66,14 @@ impl Core {
         if !reply.granted {
             return Ok(None);
         }
-        core.spare_drafts.note_replication(directory, reply.replication, sent);
+        core.small_files.spare_drafts().note_replication(directory, reply.replication, sent);
         let state = watch::Sender::new(DelegationState::Ours);
         let receiver = state.subscribe();
-        let mut delegations = core.delegations.lock();
-        delegations.extend_validity(session.into_inner(), sent, core.now());
-        if ids > 0 {
-            delegations.ids = reply.first..reply.first + u64::from(ids);
-        }
-        delegations.directories.insert(directory, state);
-        if !std::mem::replace(&mut delegations.is_watched, true) {
+        let ids = reply.first..reply.first + u64::from(ids);
+        let granted = Granted { directory, session: session.into_inner(), sent, ids };
+        if core.delegations.add(granted, state, &*core.environment.clock) {
             tokio::spawn(renew_and_watch_delegations(Arc::downgrade(core)));
         }
-        drop(delegations);
         let was_empty = reply.is_empty;
         Ok(Some(DirectoryDelegation { core: core.clone(), directory, was_empty, state: receiver }))
     }
@@ -100,14 +87,14 @@ struct PendingDelegation<'a> {
 
 impl Drop for PendingDelegation<'_> {
     fn drop(&mut self) {
-        self.core.delegations.lock().asked.remove(&self.directory);
+        self.core.delegations.end_request(self.directory);
     }
 }
 
 impl DirectoryDelegation {
     /// Whether the delegation still holds, and no other client is waiting to add a name.
     pub(crate) fn is_valid(&self) -> bool {
-        *self.state.borrow() == DelegationState::Ours && self.core.now() < self.core.delegations.lock().until
+        *self.state.borrow() == DelegationState::Ours && self.core.now() < self.core.delegations.valid_until()
     }
     /// Waits until another client wants to add a name to the directory, or the delegation is lost.
     pub(crate) async fn wait_until_wanted(&self) {
@@ -130,11 +117,11 @@ impl DirectoryDelegation {
         if !self.is_valid() {
             return Ok(None);
         }
-        let Some(id) = self.core.delegations.lock().ids.next() else { return Ok(None) };
+        let Some(id) = self.core.delegations.take_reserved_id() else { return Ok(None) };
         let now = UNIX_EPOCH + Duration::from_millis(self.core.environment.clock.wall().raw());
         let changes = &changes.0;
         let entry = Attributes {
-            id: EntryId::from_raw(id),
+            id,
             kind: Kind::File,
             name: name.to_owned(),
             parent: Some(self.directory),
@@ -200,24 +187,8 @@ impl OpenFile {
 
 impl Drop for DirectoryDelegation {
     fn drop(&mut self) {
-        let mut delegations = self.core.delegations.lock();
-        // If the directory was delegated again meanwhile, leave the newer delegation alone.
-        let is_this = |state: &watch::Sender<DelegationState>| state.subscribe().same_channel(&self.state);
-        if !delegations.directories.get(&self.directory).is_some_and(is_this) {
-            return;
-        }
-        delegations.directories.remove(&self.directory);
-        give_back_in_background(&mut delegations, &self.core, self.directory);
-    }
-}
-
-/// Gives a directory back in the background.
-fn give_back_in_background(delegations: &mut DelegatedDirectories, core: &Arc<Core>, directory: EntryId) {
-    // Without a tokio runtime the program is about to end. The delegation then ends with the session.
-    if let Ok(runtime) = Handle::try_current() {
-        delegations.returning.insert(directory);
-        if !std::mem::replace(&mut delegations.is_returning, true) {
-            runtime.spawn(give_back_dropped_delegations(Arc::downgrade(core)));
+        if let Some(runtime) = self.core.delegations.end(self.directory, &self.state) {
+            runtime.spawn(give_back_dropped_delegations(Arc::downgrade(&self.core)));
         }
     }
 }
@@ -226,16 +197,8 @@ fn give_back_in_background(delegations: &mut DelegatedDirectories, core: &Arc<Co
 async fn give_back_dropped_delegations(core: Weak<Core>) {
     loop {
         let Some(core) = core.upgrade() else { return };
-        let (session, directories): (u64, Vec<EntryId>) = {
-            let mut delegations = core.delegations.lock();
-            delegations.is_returning = !delegations.returning.is_empty();
-            if !delegations.is_returning {
-                return;
-            }
-            (delegations.session, delegations.returning.iter().copied().collect())
-        };
-        let raw: Vec<u64> = directories.iter().map(|directory| directory.raw()).collect();
-        let request = pb::UnclaimRequest { request: None, directories: raw };
+        let Some((session, directories)) = core.delegations.next_to_give_back() else { return };
+        let request = pb::UnclaimRequest { request: None, directories };
         match core.masters.sessions.change_once(core.timeout(), change_rpc!(claims.unclaim(request))).await {
             Ok(reply) => core.masters.observe_rev(reply.rev),
             // The end of the session has also ended its delegations.
@@ -246,8 +209,7 @@ async fn give_back_dropped_delegations(core: Weak<Core>) {
                 continue;
             }
         }
-        let mut delegations = core.delegations.lock();
-        delegations.returning.retain(|directory| !directories.contains(directory));
+        core.delegations.note_given_back(&request.directories);
     }
 }
 
@@ -256,43 +218,23 @@ async fn give_back_dropped_delegations(core: Weak<Core>) {
 async fn renew_and_watch_delegations(core: Weak<Core>) {
     loop {
         let Some(core) = core.upgrade() else { return };
-        let request = {
-            let mut delegations = core.delegations.lock();
-            delegations.is_watched = !delegations.directories.is_empty();
-            if !delegations.is_watched {
-                return;
-            }
-            let is_wanted =
-                |state: &watch::Sender<DelegationState>| *state.borrow() == DelegationState::Wanted;
-            let wanted =
-                delegations.directories.iter().filter(|(_, state)| is_wanted(state)).map(|(id, _)| *id);
-            let returning = wanted.chain(delegations.returning.iter().copied()).map(EntryId::raw).collect();
-            pb::WatchRequest { client: delegations.session, returning }
-        };
+        let Some(request) = core.delegations.next_watch_request() else { return };
         let sent = core.now();
-        let client = request.client;
         let ask = |master: Master| {
-            let mut delegations = master.claims();
             let request = request.clone();
-            async move { Ok(delegations.watch(request).await?.into_inner()) }
+            async move { Ok(master.claims().watch(request).await?.into_inner()) }
         };
         match core.masters.channel.call(VALIDITY, ask).await {
             Ok(reply) => {
-                let mut delegations = core.delegations.lock();
-                delegations.extend_validity(client, sent, core.now());
-                for directory in reply.wanted.into_iter().map(EntryId::from_raw) {
-                    if let Some(state) = delegations.directories.get(&directory) {
-                        state.send_replace(DelegationState::Wanted);
-                    } else if !delegations.asked.contains(&directory) {
-                        // This client missed the reply that granted this delegation. Give it back.
-                        give_back_in_background(&mut delegations, &core, directory);
-                    }
+                let clock = &*core.environment.clock;
+                if let Some(runtime) = core.delegations.renew(request.client, sent, reply.wanted, clock) {
+                    runtime.spawn(give_back_dropped_delegations(Arc::downgrade(&core)));
                 }
             }
             Err(error) => {
                 tracing::debug!(%error, "can't keep delegated directories");
                 if matches!(error, Error::SessionExpired { .. }) {
-                    core.delegations.lock().mark_all_lost();
+                    core.delegations.mark_all_lost();
                 }
                 tokio::time::sleep(PAUSE).await;
             }

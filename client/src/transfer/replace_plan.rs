@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,9 +16,6 @@ use crate::values::changes::{Changes, Condition, MoveOptions, New};
 const ROUNDS_MAX: u32 = 16;
 /// After this many lost races, a file replaces whichever one is there: a quicker client could win them all.
 const ROUNDS_WITH_CONDITION: u32 = 4;
-/// After this many uploads in a row that replaced nothing, a client stores small files without first looking up
-/// the target. If the name is taken after all, the file has to be sent again.
-const NEW_FILES_BEFORE_GUESS: u32 = 4;
 /// The attributes in which S3 gateways describe the content of a file. New content does not inherit them.
 const S3_CONTENT_ATTRIBUTES: [&str; 3] = ["trusted.gfs.s3", "trusted.gfs.s3.headers", "trusted.gfs.s3.parts"];
 
@@ -103,10 +99,8 @@ impl<'a> StorePlan<'a> {
     /// the attributes, or if the name is probably free.
     pub(crate) async fn prepare_small_file(&mut self) -> Result<()> {
         if self.needs_lookup && self.moves.condition.is_none() {
-            self.moves.inherits = self.core.leader_can_inherit.load(Ordering::Relaxed);
-            if self.moves.inherits
-                || self.core.new_files_in_a_row.load(Ordering::Relaxed) >= NEW_FILES_BEFORE_GUESS
-            {
+            self.moves.inherits = self.core.small_files.can_leader_inherit();
+            if self.moves.inherits || self.core.small_files.is_next_name_probably_free() {
                 return Ok(());
             }
         }
@@ -141,7 +135,7 @@ impl<'a> StorePlan<'a> {
         }
         if self.moves.inherits && matches!(error, Error::AlreadyExists { .. }) {
             // The next targets are probably of the same kind, and each refusal wastes a draft.
-            self.core.leader_can_inherit.store(false, Ordering::Relaxed);
+            self.core.small_files.set_leader_can_inherit(false);
         }
         self.rounds += 1;
         let before = (self.target.clone(), self.moves.clone());
@@ -166,13 +160,13 @@ impl<'a> StorePlan<'a> {
         let old = match found {
             Ok(looked) => looked.attributes,
             Err(Error::NotFound { .. }) if asked.condition.is_none() => {
-                self.core.new_files_in_a_row.fetch_add(1, Ordering::Relaxed);
+                self.core.small_files.note_free_name();
                 self.moves = MoveOptions { replace: false, ..asked.clone() };
                 return Ok(());
             }
             Err(error) => return Err(error),
         };
-        self.core.new_files_in_a_row.store(0, Ordering::Relaxed);
+        self.core.small_files.note_taken_name();
         self.check_replaceable(&old)?;
         // Older masters store no attributes, and take no condition.
         let has_attributes = old.change != 0;

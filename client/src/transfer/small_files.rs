@@ -114,7 +114,7 @@ impl Core {
         match self.fill_draft(draft, content).await {
             Err(Error::PassRefused { .. }) => {
                 // The spare drafts' access tokens are just as old, so they would be refused too.
-                self.spare_drafts.drop_all();
+                self.small_files.spare_drafts().drop_all();
                 self.fill_draft(self.take_or_request_draft(&at, replication).await?, content).await
             }
             stored => stored,
@@ -142,7 +142,7 @@ impl Core {
         if let Err(Error::MemberFailed { server, .. }) = stored {
             // This server is unreachable from another server, or its disk has failed.
             self.cache.avoid(server, self.now());
-            self.spare_drafts.drop_all();
+            self.small_files.spare_drafts().drop_all();
         }
         // Guard draft_published_early: the draft is published only after all servers have it on their disks.
         let (length, receipt) = (content.len() as u64, draft.receipt);
@@ -179,11 +179,11 @@ impl Core {
         if let Ok(answer) = tokio::time::timeout(limit.saturating_sub(others), last.as_mut()).await {
             return answer;
         }
-        self.spare_drafts.avoid_late(server, limit, self.now());
+        self.small_files.spare_drafts().avoid_late(server, limit, self.now());
         // Drafts for other servers must not wait for this one.
         drop(turn);
         last.await?;
-        self.spare_drafts.avoid_late(server, self.now().since(began), self.now());
+        self.small_files.spare_drafts().avoid_late(server, self.now().since(began), self.now());
         Ok(())
     }
 
@@ -200,7 +200,7 @@ impl Core {
         let stored = links.store_draft(server, others, handle, payload, timeout).await;
         if matches!(stored, Err(Error::Unavailable { .. })) {
             self.cache.avoid(server.server, self.now());
-            self.spare_drafts.drop_all();
+            self.small_files.spare_drafts().drop_all();
         }
         stored
     }
@@ -208,13 +208,12 @@ impl Core {
     /// An unused draft for a file at this address: a spare one, or else a new one from a master.
     #[gfs_transport::boxed]
     async fn take_or_request_draft(&self, at: &pb::Address, replication: u32) -> Result<pb::Draft> {
+        let spares = self.small_files.spare_drafts();
         // The servers of a spare draft must suit the file's replication: the given one, or else that of its
         // directory.
         let directory = at.path.rsplit_once('/').map_or("", |(directory, _)| directory);
         let replication = match replication {
-            0 if directory.is_empty() => {
-                self.spare_drafts.replication_in(EntryId::from_raw(at.base), self.now())
-            }
+            0 if directory.is_empty() => spares.replication_in(EntryId::from_raw(at.base), self.now()),
             given => given,
         };
         let place = if replication > 0 {
@@ -222,29 +221,29 @@ impl Core {
         } else {
             Placement::Directory { base: at.base, path: directory.to_owned() }
         };
-        if let Ok(draft) = self.spare_drafts.take(&place, self.now()) {
+        if let Ok(draft) = spares.take(&place, self.now()) {
             return Ok(draft);
         }
-        let asking = self.spare_drafts.asking.lock_for(place.clone());
+        let asking = spares.turn_to_ask(&place);
         let timeout = BEGIN_TIMEOUT.min(self.timeout() / 2);
         let (_one_at_a_time, timeout) =
             acquire_within(&*self.environment.clock, asking.lock(), timeout).await?;
         // Another call may have asked meanwhile.
-        let count = match self.spare_drafts.take(&place, self.now()) {
+        let count = match spares.take(&place, self.now()) {
             Ok(draft) => return Ok(draft),
             Err(count) => count,
         };
-        let late_servers = self.spare_drafts.late.slowest_first(self.now());
+        let late_servers = spares.late_servers(self.now());
         let request = pb::BeginRequest { at: Some(at.clone()), replication, count, late_servers };
         let reply = self.masters.ask_upgraded_leader_within(timeout, rpc!(drafts.begin(request))).await?;
-        self.leader_can_inherit.store(reply.can_inherit, Ordering::Relaxed);
+        self.small_files.set_leader_can_inherit(reply.can_inherit);
         let mut drafts = reply.drafts.into_iter();
         let draft = drafts.next().ok_or_else(|| Error::internal("a master's answer lacks the draft"))?;
-        self.spare_drafts.keep(place, drafts.collect(), count, self.now());
+        spares.keep(place, drafts.collect(), count, self.now());
         // A server may have become late while the master answered.
-        for server in self.spare_drafts.late.slowest_first(self.now()) {
+        for server in spares.late_servers(self.now()) {
             if !request.late_servers.contains(&server) {
-                self.spare_drafts.drop_those_on(server);
+                spares.drop_those_on(server);
             }
         }
         Ok(draft)

@@ -46,7 +46,7 @@ impl File {
         Self { seen: Some(Arc::new(seen)), name, ..Self::without_attributes(file, &at.to_string()) }
     }
     pub(in crate::fs) fn without_attributes(file: OpenFile, path: &str) -> Self {
-        let root = file.core.root.upgrade();
+        let root = file.core.volume_cores.root();
         Self { inner: file, path: path.into(), name: None, seen: None, held: None, root }
     }
     pub(in crate::fs) fn from_attributes(fs: &Gfs, seen: Attributes, at: &At) -> Result<Self> {

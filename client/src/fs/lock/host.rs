@@ -6,7 +6,6 @@ use std::time::Duration;
 use gfs_types::locks::{Coverage, LockRange, LockTarget, UNLOCKED_FILES_MAX};
 use gfs_types::pb;
 use gfs_types::volume::Group;
-use tokio::sync::watch;
 
 use crate::fs::{Error, Gfs, Result};
 use crate::namespace::locks::lock_request;
@@ -102,7 +101,8 @@ impl HostLocks {
 
     async fn request(&self, request: pb::LockRequest) -> Result<LockAnswer> {
         let core = &self.core;
-        let request = pb::LockRequest { keeps_unused: true, name: self.fs.core().name_in_notes(), ..request };
+        let request =
+            pb::LockRequest { keeps_unused: true, name: self.fs.core().reporter.name_in_notes(), ..request };
         Ok(match core.masters.request_lock_in_any_session(request).await? {
             pb::LockReply {
                 grant: Some(pb::LockGrant { ranges, token, others_released, rev, .. }), ..
@@ -135,8 +135,7 @@ impl HostLocks {
 
     /// Calls `handle` with all present recalls whenever they change. Never returns.
     pub async fn follow_recalls(&self, mut handle: impl FnMut(Vec<HostRecall>)) {
-        let mut recalls: watch::Receiver<Vec<pb::LockRecall>> =
-            self.core.masters.lock_watch.recalls.subscribe();
+        let mut recalls = self.core.masters.lock_watch.subscribe_to_recalls();
         let parse = |recall: &pb::LockRecall| {
             let &pb::LockRecall { id, target, range, waits, token } = recall;
             Some(HostRecall {

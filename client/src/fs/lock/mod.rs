@@ -16,10 +16,10 @@ use gfs_types::time::Moment;
 pub use host::{HostGrant, HostLocks, HostRecall, LockAnswer};
 
 use crate::connect::open_and_close::with_own_session;
-use crate::connect::tell::host_name;
 use crate::fs::{At, Cause, EntryId, Error, ErrorKind, Gfs, Result, impl_into_future, run_change, run_read};
 use crate::namespace::locks::lock_request;
 use crate::state::core::Core;
+use crate::state::reporter::host_name;
 use crate::state::session::scope::Fence;
 
 /// How often a lock is taken again because its file was deleted or replaced meanwhile.
