@@ -67,6 +67,11 @@ pub fn record_last_error(error: &Error) {
     update_watch(|seen| seen.last = Some(error.clone()));
 }
 
+/// What [`record_last_error`] has noted; `None` if the call is not watched.
+pub fn last_error() -> Option<Error> {
+    WATCH.try_with(Watch::last_error).ok()?
+}
+
 fn update_watch(change: impl FnOnce(&mut Observed)) {
     // Fails if the call is not watched.
     WATCH.try_with(|watch| change(&mut watch.0.observed.lock())).ok();

@@ -63,12 +63,12 @@ pub(crate) async fn run(session: &Session, args: &Undelete) -> Result<()> {
     }
     match undone {
         Ok(undone) => finish_report(report, args, (path, target), &undone),
-        Err(error) if is_not_in_trash(&error) && args.since.is_some() && fs.exists(path).await? => {
+        Err(error) if is_not_in_trash(&error, target) && args.since.is_some() && fs.exists(path).await? => {
             let what = format!("nothing below {path} was deleted since that time");
             let step = "give an earlier time; `gfs trash list` shows what can be restored";
             Err(error_with_advice(exit::NOT_FOUND, what, step))
         }
-        Err(error) if is_not_in_trash(&error) => Err(nothing_found(session, path, args.id).await?),
+        Err(error) if is_not_in_trash(&error, target) => Err(nothing_found(session, path, args.id).await?),
         Err(error) => {
             let has_versions =
                 args.id.is_none() && fs.versions(path).await.is_ok_and(|versions| versions.len() > 1);
@@ -217,17 +217,17 @@ fn report_path(report: &mut Report, one: &UndeletedPath) -> Result<()> {
     print_above_progress(|| print_value(report.is_json, &json, || escape_controls(target)))
 }
 
-/// Checks the error's text, because a missing target directory gives `NotFound` too.
-fn is_not_in_trash(error: &Error) -> bool {
-    matches!(error.cause(), Some(Cause::NotFound { what }) if what.ends_with("in the trash"))
+/// A missing directory above the target gives `NotFound` too, with its path.
+fn is_not_in_trash(error: &Error, target: &str) -> bool {
+    matches!(error.cause(), Some(Cause::NotFound { what }) if !target.starts_with(what.as_str()))
 }
 
 fn explain(path: &str, target: &str, error: Error) -> anyhow::Error {
     let (what, step) = match error.cause().filter(|_| !error.is_timeout()) {
-        Some(_) if is_not_in_trash(&error) => {
+        Some(_) if is_not_in_trash(&error, target) => {
             (format!("{path}: no longer in the trash"), "`gfs trash list` shows what can be restored")
         }
-        Some(Cause::NotFound { what }) if what.starts_with('/') => (
+        Some(Cause::NotFound { what }) => (
             format!("{path} can't be restored to {target}: {what}: not found"),
             "restore that directory first, or make it with `gfs mkdir -p`, or restore elsewhere with --to PATH",
         ),
@@ -239,7 +239,7 @@ fn explain(path: &str, target: &str, error: Error) -> anyhow::Error {
             format!("{path} can't be restored to {target}, which is in another volume"),
             "restore it to a path in the volume where it was deleted; `gfs volume list` shows the volumes",
         ),
-        Some(Cause::BadArgument { what }) if what.ends_with("its own path") => (
+        Some(cause @ Cause::BadArgument { what }) if *cause == Cause::version_at_other_path(path) => (
             what.clone(),
             "leave out --to, copy a directory with --as-of, or copy a file: gfs cat PATH --id ID | gfs put - TARGET",
         ),

@@ -137,8 +137,7 @@ impl Undelete {
         if self.path == self.target {
             return Ok(());
         }
-        Err(Cause::bad_argument(format!("{}: a version can only be restored to its own path", self.path))
-            .into())
+        Err(Cause::version_at_other_path(&self.path).into())
     }
 
     pub(super) async fn check_target_is_free(&self) -> Result<()> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::TryFutureExt;
 use gfs_transport::leader::Master;
-use gfs_transport::outcome::record_last_error;
+use gfs_transport::outcome::{last_error, record_last_error};
 use gfs_types::id::ClientId;
 use gfs_types::volume::{Group, Volume};
 use gfs_types::{Error, Result};
@@ -82,10 +82,11 @@ impl Sessions {
             return error;
         };
         let Error::DeadlineExceeded { waited_ms, last } = error else { return error };
-        let silent =
-            |why: &str| Error::VolumeUnavailable { volume: volume.path.to_string(), why: why.to_owned() };
-        let why = last.strip_prefix(&silent("").to_string()).or_else(|| last.strip_prefix("unavailable: "));
-        let reason = silent(why.unwrap_or(&last));
+        let why = match last_error().filter(|error| error.to_string() == last) {
+            Some(Error::VolumeUnavailable { why, .. } | Error::Unavailable { what: why }) => why,
+            Some(_) | None => last,
+        };
+        let reason = Error::VolumeUnavailable { volume: volume.path.to_string(), why };
         record_last_error(&reason);
         Error::DeadlineExceeded { waited_ms, last: reason.to_string() }
     }
