@@ -77,6 +77,8 @@ use crate::settings::cache::SettingsCache;
 use crate::storage::object_store::ObjectStore;
 use crate::transfer::memory_pool::MemoryPool;
 
+/// How often the next report to the masters gets the state of the background tasks.
+const REPORT_PERIOD: Duration = Duration::from_secs(5);
 /// Pause between two searches for abandoned uploads, and the pause before the first search.
 const SWEEP_EVERY: Duration = Duration::from_secs(3600);
 const SWEEP_FIRST: Duration = Duration::from_secs(60);
@@ -133,9 +135,9 @@ pub async fn run(
         disks_encrypted: config.disks_encrypted,
         scheme: config.scheme(),
     });
-    let runner = TaskRunner::new(Arc::new(SystemClock::new()));
-    let tasks = spawn_tasks(&runner, &config, &gateway, &users);
+
     let interface = Door::open(&fs, DoorKind::Gateway(listener.local_addr()?.port()));
+    let tasks = spawn_tasks(interface.clone(), &config, &gateway, &users);
     let forward = |problems| AbortOnDropHandle::new(tokio::spawn(interface.clone().report_drives(problems)));
     let _reporting = config.drive_problems.clone().map(|problems| forward(problems.0));
     let checks = HealthChecks::new(fs.clone());
@@ -167,12 +169,13 @@ pub async fn run(
 
 /// The background tasks. They end when the result is dropped, so they go on while the last requests are answered.
 fn spawn_tasks(
-    runner: &TaskRunner,
+    interface: Door,
     config: &Config,
     gateway: &Arc<Gateway>,
     users: &Arc<UserConnections>,
 ) -> JoinSet<()> {
     let (mut tasks, metrics, users) = (JoinSet::new(), gateway.metrics.clone(), users.clone());
+    let runner = TaskRunner::new(Arc::new(SystemClock::new()));
     let task = |name, purpose| runner.task(name, purpose, &CancellationToken::new());
     let schedule =
         Schedule::new(gateway.clone(), users.clone(), config.expiry_rate, config.expiry_follows_backlog);
@@ -185,6 +188,11 @@ fn spawn_tasks(
     let events = task("events", "finds events to send to webhooks");
     tasks.spawn(webhooks::duties::send_events(gateway.store.fs.clone(), metrics.clone(), events));
     tasks.spawn(metrics.run_upkeep(task("metrics", "trims the histograms")));
+    let listed = runner.clone();
+    tasks.spawn(task("report", "reports these tasks to the masters").every(REPORT_PERIOD, move || {
+        interface.report_tasks(listed.list());
+        std::future::ready(Ok(()))
+    }));
     tasks.spawn(task("users", "closes the connections of idle users").every(IDLE_MAX / 4, move || {
         users.close_idle(IDLE_MAX);
         std::future::ready(Ok(()))

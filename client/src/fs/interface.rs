@@ -82,6 +82,13 @@ impl Door {
         }
     }
 
+    /// Puts the background tasks of a gateway into the reports.
+    pub fn report_tasks(&self, tasks: Vec<pb::BackgroundTask>) {
+        if self.0.core().reporter.set_tasks(tasks) {
+            self.0.core().masters.span_store.announce_news();
+        }
+    }
+
     /// Counts a file whose writes were lost.
     pub fn count_lost_file(&self) {
         self.0.core().masters.span_store.count_lost_file();

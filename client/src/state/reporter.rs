@@ -16,6 +16,16 @@ impl Reporter {
     pub(crate) fn set_drives(&self, problems: &[pb::DriveProblem]) {
         self.0.lock().iter_mut().for_each(|report| report.drives = problems.to_vec());
     }
+    /// Returns whether the number of failing tasks has changed.
+    pub(crate) fn set_tasks(&self, tasks: Vec<pb::BackgroundTask>) -> bool {
+        let failing =
+            |tasks: &[pb::BackgroundTask]| tasks.iter().filter(|task| task.failures_in_a_row > 0).count();
+        self.0
+            .lock()
+            .as_mut()
+            .is_some_and(|report| failing(&tasks) != failing(&std::mem::replace(&mut report.tasks, tasks)))
+    }
+
     pub(crate) fn end(&self) {
         *self.0.lock() = None;
     }

@@ -72,7 +72,7 @@ pub(crate) struct ClusterStatus {
     /// Instead, list the health checks that failed or recovered within this time
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "tasks")]
     pub(crate) since: Option<Duration>,
-    /// List all background tasks of the leader, not only those that fail
+    /// List all background tasks of the masters, chunkservers and gateways, not only those that fail
     #[arg(long)]
     pub(crate) tasks: bool,
     #[command(flatten)]

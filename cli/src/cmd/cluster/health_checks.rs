@@ -84,7 +84,7 @@ fn describe_machines(overview: &ClusterOverview) -> Option<String> {
     }
 }
 
-/// One line for each background task that is failing now, or for all of them.
+/// One line for each background task that is failing now, or for all of them: first the leader's, then those of each server.
 pub(crate) fn describe_tasks(overview: &ClusterOverview, wants_all: bool) -> Vec<String> {
     let describe = |task: &BackgroundTask| {
         let success = task
@@ -97,11 +97,17 @@ pub(crate) fn describe_tasks(overview: &ClusterOverview, wants_all: bool) -> Vec
         };
         escape_controls(&format!("  {:<10} {success:<22} {failures:<14} {}", task.name, task.purpose))
     };
-    let failing = overview.tasks.iter().filter(|task| task.failures_in_a_row > 0).count();
-    let heading =
-        format!("background tasks: {} of {} work", overview.tasks.len() - failing, overview.tasks.len());
-    let shown = overview.tasks.iter().filter(|task| wants_all || task.failures_in_a_row > 0);
-    (!overview.tasks.is_empty()).then_some(heading).into_iter().chain(shown.map(describe)).collect()
+    let mut lines = Vec::new();
+    let of_servers =
+        overview.server_tasks.iter().map(|it| (format!(" of {}", escape_controls(&it.server)), &it.tasks));
+    for (whose, tasks) in std::iter::once((String::new(), &overview.tasks)).chain(of_servers) {
+        let failing = tasks.iter().filter(|task| task.failures_in_a_row > 0).count();
+        if !tasks.is_empty() && (whose.is_empty() || wants_all || failing > 0) {
+            lines.push(format!("background tasks{whose}: {} of {} work", tasks.len() - failing, tasks.len()));
+            lines.extend(tasks.iter().filter(|task| wants_all || task.failures_in_a_row > 0).map(describe));
+        }
+    }
+    lines
 }
 
 #[derive(Serialize)]
@@ -215,6 +221,8 @@ fn traffic_as_json(point: TrafficPoint) -> TrafficJson {
 
 #[derive(Serialize)]
 struct TaskJson<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    server: Option<&'a str>,
     name: &'a str,
     since_success_ms: Option<u64>,
     failures: u64,
@@ -244,6 +252,7 @@ pub(crate) struct OverviewJson<'a> {
     critical_machines: Option<&'a Vec<String>>,
     traffic: Option<TrafficJson>,
     tasks: Vec<TaskJson<'a>>,
+    server_tasks: Vec<TaskJson<'a>>,
     doors: Vec<InterfaceJson<'a>>,
     lock_holders: u32,
     lock_waits: u32,
@@ -255,7 +264,8 @@ pub(crate) struct OverviewJson<'a> {
 
 /// What `gfs top` prints, and what `gfs cluster status` adds to its own fields.
 pub(crate) fn overview_as_json<'a>(overview: &'a ClusterOverview) -> OverviewJson<'a> {
-    let task = |task: &'a BackgroundTask| TaskJson {
+    let task = |server, task: &'a BackgroundTask| TaskJson {
+        server,
         name: &task.name,
         since_success_ms: task.since_success_ms,
         failures: task.failures,
@@ -280,7 +290,12 @@ pub(crate) fn overview_as_json<'a>(overview: &'a ClusterOverview) -> OverviewJso
         machines: overview.machines,
         critical_machines: overview.machines_checked.then_some(&overview.critical_machines),
         traffic: overview.traffic.map(traffic_as_json),
-        tasks: overview.tasks.iter().map(task).collect(),
+        tasks: overview.tasks.iter().map(|it| task(None, it)).collect(),
+        server_tasks: overview
+            .server_tasks
+            .iter()
+            .flat_map(|of| of.tasks.iter().map(move |it| task(Some(of.server.as_str()), it)))
+            .collect(),
         doors: overview.doors.iter().map(interface).collect(),
         lock_holders: overview.lock_holders,
         lock_waits: overview.lock_waits,
