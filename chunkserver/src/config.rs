@@ -58,16 +58,16 @@ impl ChunkserverConfig {
 
     pub fn check(&self) -> Result<()> {
         if self.data.is_empty() {
-            return Err(Error::bad_argument("no data directory is given (--data DIRECTORY,..)"));
+            return Err(Error::bad_argument("no data directory is given: add --data DIRECTORY,.."));
         }
         if self.masters.is_empty() {
-            return Err(Error::bad_argument("no master is given (--masters HOST:PORT,..)"));
+            return Err(Error::bad_argument("no master is given: add --masters HOST:PORT,.."));
         }
         if self.scrub_period < Duration::from_secs(1) {
-            return Err(Error::bad_argument("the scrub period is at least 1s (--scrub-period 30d)"));
+            return Err(Error::bad_argument("--scrub-period must be at least 1s, for example 30d"));
         }
         if self.rack.len() > RACK_BYTES_MAX || self.rack.chars().any(char::is_control) {
-            return Err(Error::bad_argument("a rack name is at most 255 bytes, without control characters"));
+            return Err(Error::bad_argument("a rack name must be at most 255 bytes, without control codes"));
         }
         Ok(())
     }

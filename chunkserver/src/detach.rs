@@ -35,7 +35,7 @@ pub fn detach_directory(directory: &Path) -> Result<()> {
     });
     given_back.map_err(|error| {
         Error::unavailable(format!(
-            "{}: detached, but its owner may lack access: {error}",
+            "{}: the disk was detached, but the directory's owner may not be able to access it: {error}",
             directory.display()
         ))
     })

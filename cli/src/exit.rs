@@ -87,7 +87,7 @@ pub(crate) struct Interrupted;
 
 /// The command of `gfs lock` has failed. It has printed its own error.
 #[derive(Debug, thiserror::Error)]
-#[error("the command has ended with code {code}")]
+#[error("the command has exited with code {code}")]
 pub(crate) struct CommandFailed {
     pub(crate) code: u8,
 }
@@ -241,7 +241,7 @@ const COPY_CONTENT: &str = "copy with `gfs get -a` and `gfs put -a`, then remove
 const WORK_INSIDE: &str = "name the entries in the directory instead, as in 'DIRECTORY/*'; an administrator can remove an \
                            empty volume with `gfs volume remove`";
 const START_SERVERS: &str =
-    "start the servers that hold the chunk, or mend their disks: `gfs fsck PATH` names them";
+    "start the servers that hold the chunk, or fix their disks: `gfs fsck PATH` names them";
 
 fn is_timeout(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| cause.downcast_ref().is_some_and(fs::Error::is_timeout))

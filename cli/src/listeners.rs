@@ -18,7 +18,7 @@ pub(crate) async fn listen_as_server(
 ) -> Result<Box<dyn Listener>> {
     let listener = listen_or_fall_back(environment.net.as_ref(), listen).await.map_err(|error| {
         let why = if error.kind() == ErrorKind::AddrInUse {
-            ": this server runs already, or another program uses the port"
+            ": this server is already running, or another program uses the port"
         } else if error.kind() == ErrorKind::AddrNotAvailable {
             ": this machine does not have the address; if other servers reach this machine at that address, \
              pass it as --advertise"

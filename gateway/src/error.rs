@@ -50,7 +50,7 @@ pub(crate) async fn repeat_if_replaced<T, F>(mut attempt: impl FnMut() -> F) -> 
 where
     F: Future<Output = S3Result<T>>,
 {
-    let give_up = || s3_error!(ServiceUnavailable, "the object is replaced again and again: try again");
+    let give_up = || s3_error!(ServiceUnavailable, "other clients keep replacing the object: try again");
     retry_on_conflict(REPLACEMENTS_MAX, give_up, || {
         Box::pin(attempt()).map(|outcome| match outcome {
             Err(error) if error.code().as_str() == REPLACED => Ok(None),

@@ -124,11 +124,11 @@ impl HttpTarget {
     /// With `ca_pem`, HTTPS trusts only its certificates.
     pub(crate) fn parse_trusting(url: &str, ca_pem: Option<&str>) -> Result<Self, PostError> {
         let address = Address::parse(url).ok_or_else(|| PostError {
-            what: "the address is no URL".to_owned(),
+            what: "the address is not a valid URL".to_owned(),
             step: "write http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH",
         })?;
         if address.scheme == "http" && ca_pem.is_some() {
-            let what = "certificates mean nothing for http://".to_owned();
+            let what = "CA certificates can't be used with http://".to_owned();
             return Err(PostError { what, step: "write https://, or leave them out" });
         }
         let roots = if address.scheme == "https" { trusted_roots(ca_pem)? } else { RootCertStore::empty() };
@@ -145,7 +145,7 @@ impl HttpTarget {
         let Some(token) = token else { return Ok(self) };
         let header = if token.contains(' ') { token.to_owned() } else { format!("Bearer {token}") };
         let header = HeaderValue::try_from(header).map_err(|_| PostError {
-            what: "the token has a character that no header may have".to_owned(),
+            what: "the token has a character that is not allowed in an HTTP header".to_owned(),
             step: "write it as one line of text",
         })?;
         Ok(Self { address: Address { authorization: Some(header), ..self.address }, ..self })
@@ -474,7 +474,7 @@ mod tests {
             "http://h/a secret",
         ] {
             let error = HttpTarget::parse(url).err().unwrap().to_string();
-            assert!(error.contains("no URL") && !error.contains("secret"), "{url}");
+            assert!(error.contains("not a valid URL") && !error.contains("secret"), "{url}");
         }
         let target = HttpTarget::parse(" http://[::1]?x \r\n").unwrap();
         assert_eq!(target.address.uri.to_string(), "http://[::1]:80/?x");

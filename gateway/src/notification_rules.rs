@@ -133,7 +133,7 @@ impl NotificationRule {
                 _ => {
                     return Err(s3_error!(
                         InvalidArgument,
-                        "a filter is prefix or suffix, not {}",
+                        "the name of a filter must be prefix or suffix, not {}",
                         shown(name)
                     ));
                 }
@@ -142,7 +142,7 @@ impl NotificationRule {
             if value.contains('*') {
                 return Err(s3_error!(
                     NotImplemented,
-                    "filters have no wildcards: leave out the * in {}",
+                    "filters must not contain wildcards: leave out the * in {}",
                     shown(&value)
                 ));
             }
@@ -192,9 +192,9 @@ fn parse_arn(arn: &str) -> S3Result<(String, String)> {
 
 fn refuse_event(name: &str) -> S3Error {
     let why = if name.starts_with("s3:ObjectAccessed:") {
-        "reads give no events, because they change nothing. With mc, add `--event put,delete`".to_owned()
+        "reads cause no events, because they change nothing. With mc, add `--event put,delete`".to_owned()
     } else if SENT_AS_PUT.contains(&name) {
-        format!("copies and forms are sent as {PUT}, so name that one too")
+        format!("copies and form uploads are sent as {PUT}, so add that event too")
     } else {
         format!("use {}", NAMES.join(", "))
     };
@@ -277,12 +277,12 @@ mod tests {
                 "NotImplemented: the event \"s3:ObjectAccessed:*\"",
             ),
             (queue(&arn, &["s3:ObjectAccessed:Get"], &[]), "--event put,delete"),
-            (queue(&arn, &[SENT_AS_PUT[1]], &[]), "name that one too"),
+            (queue(&arn, &[SENT_AS_PUT[1]], &[]), "add that event too"),
             (queue(&arn, &["s3:*"], &[]), "\"s3:*\" is not supported"),
             (queue("arn:minio:sqs::a:kafka", &[PUT], &[]), "arn:minio:sqs::a:kafka"),
             (queue("arn:minio:sqs::../a:webhook", &[PUT], &[]), "destination"),
-            (queue(&arn, &[PUT], &[("suffix", "*.jpg")]), "no wildcards"),
-            (queue(&arn, &[PUT], &[("prefix", "/in/")]), "no key has the prefix"),
+            (queue(&arn, &[PUT], &[("suffix", "*.jpg")]), "must not contain wildcards"),
+            (queue(&arn, &[PUT], &[("prefix", "/in/")]), "can never match a key"),
             (queue(&arn, &[PUT], &[("regex", "a")]), "not \"regex\""),
             (queue(&arn, &[PUT], &[("prefix", "a"), ("prefix", "b")]), "only one prefix"),
         ] {

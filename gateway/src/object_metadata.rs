@@ -34,7 +34,7 @@ impl ObjectMetadata {
         let file = fs.attributes_with_extended(path, &[CONTENT, HEADERS, TAGS]).await?;
         if !file.is_file() {
             return Err(Cause::bad_argument(format!(
-                "{path} is no file: only files have tags and a content type"
+                "{path} is not a file: only files have tags and a content type"
             ))
             .into());
         }
@@ -51,7 +51,7 @@ impl ObjectMetadata {
             let is_header = content_type.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
             if !is_header || !content_type.contains('/') || content_type.len() > TYPE_BYTES_MAX {
                 return Err(Cause::bad_argument(format!(
-                    "{content_type:?} is no content type: write one like text/plain"
+                    "{content_type:?} is not a valid content type: write one like text/plain"
                 ))
                 .into());
             }

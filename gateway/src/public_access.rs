@@ -125,7 +125,7 @@ async fn find_lender(fs: &Gfs, target: Target<'_>) -> Result<Option<String>, Pol
     let user = known_users(fs).await?.into_iter().find(|user| user.uid == owner);
     user.map(|user| Some(user.name)).ok_or_else(|| {
         PolicyError::Malformed(format!(
-            "an Allow lends the rights of the bucket's owner, but no user has the uid {owner}: \
+            "an Allow grants the permissions of the bucket's owner, but no user has the uid {owner}: \
              `gfs user add NAME --uid {owner}` adds one, `gfs chown root {}` changes the owner",
             target.path
         ))

@@ -31,7 +31,7 @@ pub async fn check_reach(fs: &Gfs, root: &str, path: &str) -> Result<()> {
     let refusal = |why: &str| {
         Error::from(Cause::Denied { what: format!("{why}: use an S3 client, or log in with a token") })
     };
-    let outside = || refusal("the root key reaches only buckets");
+    let outside = || refusal("the root key can access only buckets");
     FilePath::parse(path).map_err(|reason| Cause::bad_path(path, reason))?;
     let mut reached = root.trim_end_matches('/').to_owned();
     let below =
@@ -47,7 +47,7 @@ pub async fn check_reach(fs: &Gfs, root: &str, path: &str) -> Result<()> {
             found => found?,
         };
         if entry.is_symlink() {
-            return Err(refusal("the root key follows no symbolic links here"));
+            return Err(refusal("the root key can't follow symbolic links here"));
         }
         if is_bucket && !entry.is_directory() {
             return Err(outside());

@@ -194,8 +194,8 @@ fn refusal_error(why: RefusalReason, name: &str) -> S3Error {
     match why {
         Condition => s3_error!(
             NotImplemented,
-            "{name} is not supported in this request: objects are written on condition with If-None-Match or \
-             If-Match, and deleted with If-Match"
+            "{name} is not supported in this request: conditional writes use If-None-Match or \
+             If-Match, and conditional deletes use If-Match"
         ),
         Part => s3_error!(
             NotImplemented,
@@ -217,7 +217,7 @@ fn refusal_error(why: RefusalReason, name: &str) -> S3Error {
         ),
         Unpacking => s3_error!(
             NotImplemented,
-            "{name} is not supported, because the gateway unpacks no archives: upload each object"
+            "{name} is not supported, because the gateway can't unpack archives: upload each object"
         ),
         Rights => s3_error!(
             AccessControlListNotSupported,

@@ -20,7 +20,7 @@ pub(crate) enum Error {
     /// An object or a setting with which the work can't go on until somebody changes it.
     #[error("{problem}: {step}")]
     Unusable { problem: String, step: String },
-    #[error("{what} has not ended within {} s", limit.as_secs())]
+    #[error("{what} did not finish within {} s", limit.as_secs())]
     TimedOut { what: String, limit: Duration },
     #[error("stopped by a signal")]
     Stopped,

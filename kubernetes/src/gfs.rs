@@ -51,7 +51,7 @@ pub(crate) enum GfsError {
     #[error("can't run `{command}`: {source}")]
     NotRun { command: String, source: io::Error },
     /// The command was killed. Its change may have happened.
-    #[error("`{command}` has not ended within {} s", limit.as_secs())]
+    #[error("`{command}` did not finish within {} s", limit.as_secs())]
     TimedOut { command: String, limit: Duration },
     #[error("`{command}` has failed: {message}")]
     Failed { command: String, exit: Exit, message: String },

@@ -89,7 +89,7 @@ fn require_own(release: &Release, secret: &Secret) -> Result<()> {
             "the Secret {} lacks the labels of this release",
             secret.metadata.name.as_deref().unwrap_or_default()
         ),
-        "move it to another name, because gfs needs this one",
+        "recreate it under another name, because gfs needs this name",
     ))
 }
 

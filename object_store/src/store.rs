@@ -86,7 +86,7 @@ impl ObjectStore for GfsStore {
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         if options.version.is_some() {
-            return Err(Error::NotSupported { source: "gfs keeps no versions of an object".into() });
+            return Err(Error::NotSupported { source: "this store does not support object versions".into() });
         }
         let options = &options;
         read_object(self, location, |file| async move { get_from_file(self, &file, location, options).await })

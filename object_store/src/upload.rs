@@ -32,7 +32,7 @@ impl Upload {
 }
 
 fn already_ended(location: &Path) -> Error {
-    generic(format!("the upload of {location} is completed or aborted: begin a new one"))
+    generic(format!("the upload of {location} is already completed or aborted: begin a new one"))
 }
 
 #[async_trait]

@@ -188,7 +188,9 @@ impl Connection {
             "synced" => Durability::Synced,
             "replicated" => Durability::Replicated,
             other => {
-                return Err(invalid_input(format!("durability is 'synced' or 'replicated', not {other:?}")));
+                return Err(invalid_input(format!(
+                    "durability must be 'synced' or 'replicated', not {other:?}"
+                )));
             }
         };
         let connect = Gfs::connect(masters)
@@ -309,7 +311,7 @@ impl Connection {
             Kind::Socket => New::socket(),
             Kind::CharacterDevice => New::character_device(device.0, device.1),
             Kind::BlockDevice => New::block_device(device.0, device.1),
-            _ => return Err(invalid_input(format!("mknod makes no {kind}: use mkdir or symlink"))),
+            _ => return Err(invalid_input(format!("mknod can't create a {kind}: use mkdir or symlink"))),
         };
         let new = with_flags!(new.changes(options.changes.0), options: parents);
         block_on(py, self.0.get()?.make(at.0, new)).map(Into::into)

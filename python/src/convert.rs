@@ -77,7 +77,7 @@ fn new_exception(
 
 pub(crate) fn parse_seconds(seconds: f64) -> PyResult<Duration> {
     if seconds.is_nan() || seconds < 0.0 {
-        return Err(invalid_input(format!("{seconds} is no number of seconds: give 0 or more")));
+        return Err(invalid_input(format!("{seconds} is not a valid number of seconds: give 0 or more")));
     }
     Ok(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
 }
@@ -90,7 +90,7 @@ pub(crate) fn parse_kind(name: &str) -> PyResult<Kind> {
     let found = KINDS.iter().find(|(_, known)| *known == name);
     found
         .map(|(kind, _)| *kind)
-        .ok_or_else(|| invalid_input(format!("{name:?} is no kind of entry: see gfs.Kind")))
+        .ok_or_else(|| invalid_input(format!("{name:?} is not a valid entry kind: see gfs.Kind")))
 }
 
 pub(crate) fn time_from_ns(ns: i64) -> SystemTime {

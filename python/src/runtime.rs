@@ -117,7 +117,7 @@ impl<T> ProcessLocal<T> {
 }
 
 fn inherited() -> PyErr {
-    invalid_input("this belongs to the parent process: open it again after the fork")
+    invalid_input("this object was opened by the parent process: open it again after the fork")
 }
 
 impl<T> Drop for ProcessLocal<T> {

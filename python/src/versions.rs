@@ -89,7 +89,8 @@ impl Versions {
     fn set_versioning(&self, py: Python<'_>, at: Location, versioning: &str) -> PyResult<Attributes> {
         let all = [Versioning::On, Versioning::Suspended, Versioning::Off];
         let found = all.into_iter().find(|known| known.to_string() == versioning);
-        let wrong = || invalid_input(format!("versioning is 'on', 'suspended' or 'off', not {versioning:?}"));
+        let wrong =
+            || invalid_input(format!("versioning must be 'on', 'suspended' or 'off', not {versioning:?}"));
         block_on(py, self.0.get()?.set_versioning(at.0, found.ok_or_else(wrong)?)).map(Into::into)
     }
 

@@ -290,7 +290,7 @@ def test_bad_arguments_are_refused(fs, home, monkeypatch):
         (lambda: fs.open(path, "rw"), "invalid mode"),
         (lambda: fs.open(path, "a", if_unchanged="1-1"), "need mode 'w'"),
         (lambda: fs.open(path, "r+", permissions=0), "create=True"),
-        (lambda: fs.find(home, kind="folder"), "no kind"),
+        (lambda: fs.find(home, kind="folder"), "not a valid entry kind"),
         (lambda: fs.mknod(path, gfs.Kind.DIRECTORY), "mkdir"),
     ]:
         with pytest.raises(gfs.InvalidInputError, match=hint):

@@ -200,7 +200,7 @@ def test_misuse_raises_what_a_local_file_raises(fs, path):
         for call in [lambda: file.write(b"a"), file.truncate, file.commit, file.fileno]:
             with pytest.raises(io.UnsupportedOperation):
                 call()
-        with pytest.raises(OSError, match="no position"):
+        with pytest.raises(OSError, match="not a valid file position"):
             file.seek(-1)
         with pytest.raises(TypeError):
             file.readinto(b"bytes")

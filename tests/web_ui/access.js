@@ -80,7 +80,7 @@ async function shareLinks(team) {
   await ann.tab.locator("#panel h3", { hasText: "Share links" }).waitFor();
   await ann.inspect("panel");
   await ann.ask("Delete");
-  await ann.sees("1 share link ends for good.");
+  await ann.sees("1 share link is revoked permanently.");
   await ann.inspect("delete");
   await ann.close();
 
@@ -99,7 +99,7 @@ async function expiry({ boss, cluster, prices }) {
   await boss.act("New key", { read: "/team", user: "ann" }, "--user=ann --expires=with-user");
   const [id] = await boss.secrets();
   await boss.close();
-  await boss.sees("ends with its user");
+  await boss.sees("expires with its user");
   await boss.inspect("keys");
   await actAndInspect(boss, "renew-key", `Renew ${id}`, { expires: "30d" }, `gfs key renew ${id} --expires=30d`);
   cluster.run(["user", "renew", "ann", "--expires", "2s"]);

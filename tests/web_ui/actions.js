@@ -249,7 +249,7 @@ async function locks(person, cluster) {
   await person.tab.locator("tr", { hasText: path }).getByText("waiting").waitFor();
   await person.inspect("locks");
   const session = `k${cluster.json("locks", path)[0].session}`;
-  await person.ask(`End the holder ${session}`, { typed: session });
+  await person.ask(`Evict the holder ${session}`, { typed: session });
   await person.dialog.locator("#preview code", { hasText: `gfs locks --end=${session}` }).waitFor();
   await person.inspect("end-holder");
   await person.submit();

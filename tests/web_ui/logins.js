@@ -190,7 +190,7 @@ async function slowRequests({ boss, cluster }) {
 async function revocation({ boss, ann, link }) {
   await boss.open("Users");
   await boss.act("Remove ann", { typed: "ann" }, "gfs user remove ann");
-  await ann.sees("Your login is unknown here");
+  await ann.sees("You are not logged in");
   await ann.inspect("unknown-login");
   assert.equal((await fetch(link)).status, 404);
 }

@@ -188,7 +188,7 @@ function message(heading, text) {
 }
 
 const unknownOutcome = (why = "The connection broke before an answer came.") =>
-  message("The outcome is unknown", `${why} Look whether the change was made before you try again.`);
+  message("The outcome is unknown", `${why} Check whether the change was made before you try again.`);
 
 // What to tell the user about an answer that a proxy has made up.
 function proxyProblem(status) {
@@ -215,7 +215,7 @@ async function post(address, fields, signal) {
 const fieldsOf = (form) => `${form.dataset.fields}&${new URLSearchParams(new FormData(form))}`;
 
 async function fetchDialog(address) {
-  const failed = () => message("Nothing was changed", "The web UI gets no answer. Does gfs ui still run?");
+  const failed = () => message("Nothing was changed", "The web UI gets no answer. Is gfs ui still running?");
   const [path, fields] = address.split("?");
   return post(path, fields, AbortSignal.timeout(AGE_MAX_MS)).then((answer) => answerIn({ ...answer, mayChange: false }), failed);
 }

@@ -101,7 +101,7 @@ pub(crate) fn is_own_host(request: &Parts, own: &str) -> bool {
 }
 
 pub(crate) fn foreign_host() -> Response<String> {
-    text(StatusCode::MISDIRECTED_REQUEST, "This server does not answer to that name. Use its IP address.")
+    text(StatusCode::MISDIRECTED_REQUEST, "This server does not accept that host name. Use its IP address.")
 }
 
 #[cfg(test)]

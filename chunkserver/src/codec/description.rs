@@ -47,12 +47,12 @@ impl Source {
         } else if !(1..=CHUNK_BYTES_MAX).contains(length) {
             "it is empty or too long"
         } else if block_crcs.len() != length.div_ceil(BLOCK_BYTES) as usize {
-            "the number of checksums does not fit its length"
+            "the number of checksums does not match its length"
         } else if requests.len() > CODED_REQUESTS_MAX {
             "it has too many request ids"
         } else if requests.end() > u64::from(*length) {
             // The store would refuse this content, so the chunk could never be turned back.
-            "the outcome of a request reaches past its end"
+            "a recorded request result lies past the end of the chunk"
         } else {
             return Ok(());
         };

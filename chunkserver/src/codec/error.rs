@@ -5,7 +5,7 @@ use gfs_proto::coding::ShardHandle;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CodecError {
     /// The replica has to stay a replica.
-    #[error("the chunk can't be coded: {0}")]
+    #[error("the chunk can't be erasure coded: {0}")]
     NotCodable(&'static str),
     /// Another shard may have an intact copy of the description.
     #[error("the header or description of a shard is damaged")]
@@ -18,7 +18,7 @@ pub enum CodecError {
     #[error("shard {shard} does not match its SHA-256")]
     BadHash { shard: ShardHandle },
     /// The caller has passed the wrong number, indexes or lengths of shards.
-    #[error("the given shards don't fit the code")]
+    #[error("the given shards don't match the erasure code")]
     WrongShards,
 }
 

@@ -182,7 +182,7 @@ impl<'a, H: Handler> Guard<'a, H> {
         let allowed = self.check_sender(frame)?;
         // Only the leader's orders make shards. Any chunkserver may send a `Draft`, which could plant one.
         if allowed.is_ok() && frame.head.handle.is_shard() && frame.head.kind != Kind::Read {
-            return Ok(Err(Error::bad_argument("a shard can only be read")));
+            return Ok(Err(Error::bad_argument("shards are read-only: this request would write one")));
         }
         Ok(allowed)
     }

@@ -278,7 +278,7 @@ impl<H: Handler> DataPlane<H> {
             | Kind::Failed => {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
-                    "an answer came where a request was expected",
+                    "received a response frame where a request was expected",
                 ));
             }
         }
@@ -326,7 +326,7 @@ impl<H: Handler> DataPlane<H> {
             request.verify = true;
             plan = self.plan_read(frame, &request).await?;
         }
-        let plan = plan.ok_or_else(|| Error::internal("a verified read returned no plan"))?;
+        let plan = plan.ok_or_else(|| Error::internal("a verified read returned no byte range to send"))?;
         fault::try_reach("data::before_read_answer").await?;
         Ok(Answer::for_read(frame.head.request, &request, plan).with_permits(held))
     }
@@ -356,7 +356,7 @@ impl<H: Handler> DataPlane<H> {
         };
         let _waiting = trace::waiting(Place::Queue);
         let in_time = tokio::time::timeout(timeout, room).await;
-        in_time.unwrap_or_else(|_| Err(Error::Busy { what: "the memory for answers".into() }))
+        in_time.unwrap_or_else(|_| Err(Error::Busy { what: "the chunkserver's memory for responses".into() }))
     }
 
     /// Receives the payload of a mutation, then passes it to the handler.

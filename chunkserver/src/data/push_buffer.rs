@@ -82,7 +82,7 @@ impl PushBuffer {
         inner.drop_older_than(now, AGE_MAX, |_| true);
         inner.drop_older_than(now, PRESSED_AGE_MAX, full);
         if full(&inner) {
-            return Err(Error::Busy { what: "the buffer for pushed data".into() });
+            return Err(Error::Busy { what: "the chunkserver's buffer for incoming writes".into() });
         }
         inner.bytes += bytes;
         Ok(Reservation { buffer: self.clone(), bytes })
@@ -114,7 +114,7 @@ impl PushBuffer {
     ) -> Result<(Reservation, SemaphorePermit<'_>)> {
         let wanted = u32::try_from(bytes.min(share_of_reads(self.bytes_max))).unwrap_or(u32::MAX);
         let Ok(Ok(share)) = tokio::time::timeout(timeout, self.for_reads.acquire_many(wanted)).await else {
-            return Err(Error::Busy { what: "the memory for decoding".into() });
+            return Err(Error::Busy { what: "the chunkserver's memory for decoding shards".into() });
         };
         Ok((self.reserve_within(bytes, timeout).await?, share))
     }

@@ -122,7 +122,7 @@ fn parse_durability(raw: i32) -> Result<pb::Durability> {
 
 pub(super) fn parse_greeting(frame: &Frame) -> Result<pb::HelloMeta> {
     if frame.head.kind != Kind::Hello || frame.head.length != 0 {
-        return Err(Error::bad_argument("the first frame of a connection must be a greeting"));
+        return Err(Error::bad_argument("the first frame of a connection must be a handshake"));
     }
     frame.meta()
 }
@@ -131,7 +131,7 @@ pub(super) fn parse_write(frame: &Frame) -> Result<WriteRequest> {
     let Head { kind, handle, version, offset, .. } = frame.head;
     let meta: pb::WriteMeta = frame.meta()?;
     let data = parse_data_id(&meta.data_id)?;
-    let request = meta.request.ok_or_else(|| Error::bad_argument("no request id"))?;
+    let request = meta.request.ok_or_else(|| Error::bad_argument("the request has no request id"))?;
     let kind = match meta.length {
         _ if kind == Kind::Append => pb::MutationKind::Append,
         0 => pb::MutationKind::Sync,
@@ -159,7 +159,7 @@ pub(super) fn parse_apply(frame: &Frame) -> Result<ApplyRequest> {
     let data = parse_data_id(&meta.data_id)?;
     let kind = match pb::MutationKind::try_from(meta.kind) {
         Ok(pb::MutationKind::Unspecified) | Err(_) => {
-            return Err(Error::bad_argument("unknown kind of mutation"));
+            return Err(Error::bad_argument("unknown kind of write operation"));
         }
         Ok(kind) => kind,
     };
@@ -185,10 +185,10 @@ pub(super) fn parse_draft(frame: &Frame, is_from_member: bool) -> Result<DraftRe
     let Head { handle, version, offset, length, .. } = frame.head;
     let meta: pb::DraftMeta = frame.meta()?;
     if meta.others.len() >= REPLICATION_MAX as usize || (is_from_member && !meta.others.is_empty()) {
-        return Err(Error::bad_argument("the draft names too many servers"));
+        return Err(Error::bad_argument("the upload of a small file names too many servers"));
     }
     if version != ChunkVersion::NONE.next() || offset != 0 || length == 0 {
-        return Err(Error::bad_argument("a draft must be the first content of a chunk"));
+        return Err(Error::bad_argument("a small-file upload must be the first write to its chunk"));
     }
     if length > DRAFT_BYTES_MAX {
         let size = length.into();
@@ -225,7 +225,7 @@ pub(super) fn parse_read(frame: &Frame) -> Result<ReadRequest> {
 pub(super) fn parse_expected_shard(frame: &Frame) -> Result<ExpectedShard> {
     let meta: pb::ReadMeta = frame.meta()?;
     let description = DescriptionHash::from_slice(&meta.description_hash)
-        .ok_or_else(|| Error::bad_argument("the read of a shard must name its description"))?;
+        .ok_or_else(|| Error::bad_argument("a shard read must include the hash of the shard's metadata"))?;
     Ok(ExpectedShard { description, header_crcs: meta.header_crcs })
 }
 
@@ -240,7 +240,7 @@ pub(super) fn awaited_length(frame: &Frame) -> Option<u32> {
 /// The id of the request that a client asks about.
 pub(super) fn parse_outcome_request(frame: &Frame) -> Result<RequestId> {
     let meta: pb::WriteMeta = frame.meta()?;
-    let request = meta.request.ok_or_else(|| Error::bad_argument("no request id"))?;
+    let request = meta.request.ok_or_else(|| Error::bad_argument("the request has no request id"))?;
     Ok(request.into())
 }
 

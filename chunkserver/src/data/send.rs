@@ -174,7 +174,7 @@ impl AnswerWriter {
                     {
                         // Part of the frame was already sent, so only closing the connection tells the peer
                         // of the error.
-                        tracing::warn!(handle = %frame.head.handle, %error, "chunk file can't be sent");
+                        tracing::warn!(handle = %frame.head.handle, %error, "can't send a chunk file to the client");
                         handler.schedule_verification(frame.head.handle);
                     }
                     sent?;

@@ -127,7 +127,7 @@ impl CrashReporter {
         }
         drop(state);
         let started = self.spawn().inspect_err(|error| {
-            tracing::warn!(%error, "can't start the crash reporter: if this server crashes, writes wait three seconds");
+            tracing::warn!(%error, "can't start the crash reporter: if this server crashes, writes stall for three seconds");
         });
         let mut state = self.state.lock();
         state.running = started.ok();

@@ -95,12 +95,12 @@ impl Groups {
         // for ever.
         if volume.has_newer_access.load(Ordering::Relaxed) {
             return Err(Error::unavailable(
-                "the access settings have changed, and the root group does not answer",
+                "can't fetch the changed access settings: the root group's masters do not answer",
             ));
         }
         if root.gate.mode() == Mode::Closed && root.gate.pass_check().is_none() {
             return Err(Error::unavailable(
-                "only the root group gives the key for chunk access tokens, and it does not answer",
+                "can't fetch the key for chunk access tokens: the root group's masters do not answer",
             ));
         }
         Ok(())

@@ -291,7 +291,7 @@ impl MasterConnection {
         call: impl Future<Output = std::result::Result<tonic::Response<T>, tonic::Status>>,
     ) -> Result<T> {
         let mut call = std::pin::pin!(call);
-        let late = || Error::unavailable("no answer in time");
+        let late = || Error::unavailable("the master did not answer in time");
         for _ in 0..CROWDED_TIMEOUT.as_millis() / time_limit.as_millis() {
             if let Ok(reply) = timeout(time_limit, &mut call).await {
                 return Ok(reply?.into_inner());
@@ -424,7 +424,7 @@ impl MasterConnection {
         fault::try_reach("heartbeat::registered").await?;
         if !reply.outdated.is_empty() {
             self.info.groups.mark_directories_outdated(&reply.outdated)?;
-            return Err(Error::unavailable("this server registers again after marking outdated replicas"));
+            return Err(Error::unavailable("this server found outdated replicas, and must register again"));
         }
         self.accepted_stamp_count.store(stamped, Ordering::Relaxed);
         if is_registered {
@@ -440,7 +440,7 @@ impl MasterConnection {
         let cluster = cluster
             .ok_or_else(|| Error::unavailable("the answer to the registration has no valid cluster id"))?;
         if reply.server == 0 {
-            return Err(Error::unavailable("this master has no id for this server yet"));
+            return Err(Error::unavailable("this master has not assigned an id to this chunkserver yet"));
         }
         self.server.store_or_check_registration(cluster, ServerId::from_raw(reply.server))?;
         self.try_share_master_list(MasterList::Partial(reply.masters));
@@ -463,7 +463,7 @@ impl MasterConnection {
         let reported = {
             let progress = self.progress.lock();
             if progress.epoch() != Some(epoch) {
-                return Err(Error::unavailable("this master has not registered the server's new epoch yet"));
+                return Err(Error::unavailable("this master has not registered the server's restart yet"));
             }
             progress.reported()
         };

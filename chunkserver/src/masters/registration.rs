@@ -65,7 +65,7 @@ impl RegistrationStatus {
             Err(error @ (Error::WrongCluster { .. } | Error::WrongServer { .. })) => {
                 let advice = match matches!(error, Error::WrongServer { .. }) {
                     true => {
-                        ": its id belongs to another one. If the masters were restored from a backup, run \
+                        ": its id belongs to another chunkserver. If the masters were restored from a backup, run \
                         `gfs detach-disk` on each of its directories, and start it again"
                     }
                     false => "",

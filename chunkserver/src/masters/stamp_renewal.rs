@@ -72,7 +72,7 @@ impl Groups {
             tracing::warn!(
                 directory = %uuid,
                 replicas = chunks.len(),
-                "data directory is an older copy: comparing its replicas before they are read"
+                "data directory is an older copy: checking its replicas against other servers before serving reads"
             );
             // Guard outdated_in_one_group: the directory has the missing stamp now, so the other groups' leaders may
             // never find it outdated.

@@ -105,7 +105,7 @@ impl VolumeKeeper {
                 number = listed.group.number(),
                 stored_volume = %stored.path,
                 stored_cluster = %stored.cluster,
-                "refusing a volume whose number belongs to another one, as after a restore of the root group from an \
+                "refusing a volume whose number belongs to another volume, as after a restore of the root group from an \
                  older backup: copy its files elsewhere, remove it with `gfs volume remove`, and create it again"
             ),
             Some(_) => {}
@@ -128,7 +128,7 @@ impl VolumeKeeper {
         };
         let since = *self.failing_since.get_or_insert(root.now());
         if root.now().since(since) >= STORE_TIMEOUT && self.is_log_due(Group::ROOT) {
-            tracing::warn!(%error, "could not store the list of volumes: a new one is served once all disks have it");
+            tracing::warn!(%error, "could not store the list of volumes: a new volume is served only once all disks have the list");
         }
     }
 

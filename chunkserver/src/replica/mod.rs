@@ -231,7 +231,9 @@ impl Replica {
         grant: &Grant,
     ) -> Result<Participation, Error> {
         if grant.members.iter().all(|member| member.server != us) || grant.primary().is_none() {
-            return Err(Error::bad_argument(format!("{handle}: the grant lacks this server or the primary")));
+            return Err(Error::bad_argument(format!(
+                "{handle}: replica list lacks this server or a primary"
+            )));
         }
         match held {
             // Guard version_reuse, the chunkserver's part: a version never goes back (trap T50).
@@ -519,7 +521,7 @@ impl Replica {
         } else if serial.raw() - last.raw() <= AHEAD_MAX {
             Ok(ApplyTurn::After(Serial::from_raw(serial.raw() - 1)))
         } else {
-            Err(Error::Busy { what: format!("the queue for {}", self.handle) })
+            Err(Error::Busy { what: format!("the write queue for {}", self.handle) })
         }
     }
 

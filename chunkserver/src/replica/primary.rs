@@ -208,11 +208,11 @@ impl Primary {
         }
         if !self.failed.is_empty() {
             let undecided =
-                || Error::Busy { what: format!("the primary of {handle} (a member does not answer)") };
+                || Error::Busy { what: format!("the primary of {handle} (another replica does not answer)") };
             return Err(self.certain_failure_error(handle).unwrap_or_else(undecided));
         }
         if self.missing.len() >= OPEN_MAX {
-            return Err(Error::Busy { what: format!("the primary's queue for {handle}") });
+            return Err(Error::Busy { what: format!("the primary's write queue for {handle}") });
         }
         let serial = end.serial.next();
         let order = |kind, offset, request| OrderedMutation { serial, kind, offset, length, request };
@@ -233,7 +233,7 @@ impl Primary {
             // the next chunk.
             MutationKind::Write if room => Ok(Decision::Ordered(order(kind, offset, Some(id)))),
             MutationKind::Write => {
-                Err(Error::Busy { what: format!("{handle}, whose list of request ids is full,") })
+                Err(Error::Busy { what: format!("{handle} has too many recent writes to track, so it") })
             }
             MutationKind::Append if length > record_max => {
                 Err(Error::TooLarge { what: "record".into(), size: length.into(), limit: record_max.into() })
@@ -244,7 +244,7 @@ impl Primary {
                 None => Ok(Decision::Seal(without_data(MutationKind::Seal))),
             },
             MutationKind::Seal | MutationKind::Unspecified => {
-                Err(Error::bad_argument("clients can't send this kind of mutation"))
+                Err(Error::bad_argument("clients can't send this kind of write operation"))
             }
         }
     }

@@ -61,7 +61,9 @@ impl Chunkserver {
                 self.exclude_pieces(handle, version)?;
                 Ok(TakenPart { handle, kept: ChunkPosition::default(), ticket: None })
             }),
-            pb::BulkRole::Unspecified => return Err(Error::bad_argument("the order names no role")),
+            pb::BulkRole::Unspecified => {
+                return Err(Error::bad_argument("the request names no replica role"));
+            }
         };
         let mut taken = Vec::new();
         for TakenPart { handle, kept, ticket } in parts {
@@ -80,7 +82,7 @@ impl Chunkserver {
 
     fn parse_bulk_grants(&self, grants: &[pb::BulkGrant]) -> Result<Vec<BulkGrant>> {
         if grants.len() > BULK_GRANTS_MAX {
-            return Err(Error::bad_argument(format!("a call has at most {BULK_GRANTS_MAX} bulk grants")));
+            return Err(Error::bad_argument(format!("one request assigns at most {BULK_GRANTS_MAX} chunks")));
         }
         let parse = |grant: &pb::BulkGrant| {
             let handle = parse_chunk_handle(grant.handle)?;
@@ -121,7 +123,7 @@ impl Chunkserver {
     }
 
     async fn fetch_kept(&self, order: &pb::TakePartRequest) -> Result<BTreeMap<u64, pb::KeptContent>> {
-        let source = order.source.as_ref().ok_or_else(|| Error::bad_argument("the order names no source"))?;
+        let source = order.source.as_ref().ok_or_else(|| Error::bad_argument("no source server is given"))?;
         let (cluster, grants) = (self.identity()?.0.to_string(), order.grants.clone());
         let request = pb::FetchKeptRequest { cluster, server: source.server, grants };
         let mut client = self.peer_client(&Peer::from(source))?.bulk_grants();

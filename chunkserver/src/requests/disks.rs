@@ -19,7 +19,7 @@ impl Chunkserver {
         self.check_order_and_note_term(request.head.clone())?;
         let action = request.action();
         if action == pb::DiskAction::Unspecified {
-            return Err(Error::bad_argument("this chunkserver does not know the action: upgrade it"));
+            return Err(Error::bad_argument("this chunkserver can't do this disk operation: upgrade it"));
         }
         let directory = Some(request.directory.as_str()).filter(|directory| !directory.is_empty());
         let disks = self.store.control_disks(directory, action, self.environment.clock.wall());
@@ -43,7 +43,7 @@ impl Chunkserver {
             self.environment.workers.run(move || store.save_health(index)),
         );
         if let Some(Err(error)) = saved.await.ok().transpose()? {
-            tracing::warn!(disk = name, %error, "could not store an operator's order: a restart may end it");
+            tracing::warn!(disk = name, %error, "could not save an operator's request for this disk: a restart may cancel it");
         }
         Ok(())
     }

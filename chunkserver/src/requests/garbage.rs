@@ -62,7 +62,7 @@ impl Chunkserver {
     fn check_deletion_order(&self, request: &pb::DeleteReplicaRequest) -> Result<Vec<pb::GarbageReplica>> {
         self.check_order_and_note_term(request.head.clone())?;
         if request.more.len() >= DELETIONS_MAX {
-            return Err(Error::bad_argument(format!("an order deletes at most {DELETIONS_MAX} replicas")));
+            return Err(Error::bad_argument(format!("one request deletes at most {DELETIONS_MAX} replicas")));
         }
         // Guard order_of_other_group: only the first handle has chosen this group.
         request.more.iter().try_for_each(|garbage| self.check_owns(ChunkHandle::from_raw(garbage.handle)))?;

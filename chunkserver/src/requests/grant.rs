@@ -31,7 +31,7 @@ impl Chunkserver {
         let grant = parse_grant(&request)?;
         let uuids: Option<Vec<Uuid>> =
             request.member_uuids.iter().map(|uuid| Uuid::from_slice(uuid)).collect();
-        let uuids = uuids.ok_or_else(|| Error::bad_argument("the uuid of a member must have 16 bytes"))?;
+        let uuids = uuids.ok_or_else(|| Error::bad_argument("a chunkserver's uuid must have 16 bytes"))?;
         let version = grant.version;
         let (file, index) = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
         let lineage = (request.file != 0).then_some(Lineage { file, index, supersedes_below: handle });
@@ -314,13 +314,13 @@ fn check_copy_target(state: &State, copy: ChunkHandle, version: ChunkVersion) ->
 /// `adopted` = 0. At version 0, `adopted` would equal its version, and it would wrongly look up to date.
 pub(super) fn parse_version(raw: u64) -> Result<ChunkVersion> {
     let version = Some(ChunkVersion::from_raw(raw)).filter(|version| *version != ChunkVersion::NONE);
-    version.ok_or_else(|| Error::bad_argument("version 0 is not valid"))
+    version.ok_or_else(|| Error::bad_argument("chunk version 0 is not valid"))
 }
 
 /// Refuses the handle of a shard, which no grant or copy may empty or fill.
 pub(super) fn parse_chunk_handle(raw: u64) -> Result<ChunkHandle> {
     let handle = Some(ChunkHandle::from_raw(raw)).filter(|handle| !handle.is_shard());
-    handle.ok_or_else(|| Error::bad_argument("this order takes the handle of a chunk, not that of a shard"))
+    handle.ok_or_else(|| Error::bad_argument("this request needs the handle of a chunk, not of a shard"))
 }
 
 pub(crate) fn parse_grant(request: &pb::StoreVersionRequest) -> Result<Grant> {

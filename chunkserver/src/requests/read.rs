@@ -75,7 +75,7 @@ impl Chunkserver {
                 break;
             }
         }
-        Err(Error::Busy { what: format!("the range of {} that is being written", chunk.handle) })
+        Err(Error::Busy { what: format!("the range of {} that is still being written", chunk.handle) })
     }
 
     /// Runs `read` under the chunk's lock. Unless it is quick, the other tasks are moved off this thread first.
@@ -179,7 +179,7 @@ impl Chunkserver {
 
     pub(super) fn plan_fetch(&self, request: &ReadRequest, end: ChunkPosition) -> Result<ReadPlan> {
         let parts = self.plan_parts(&ReadRequest { verify: true, ..*request })?;
-        let parts = parts.ok_or_else(|| Error::internal("a verified read returned no plan"))?;
+        let parts = parts.ok_or_else(|| Error::internal("a verified read returned no byte range to send"))?;
         Ok(ReadPlan { committed_length: end.length, sealed: end.sealed, parts })
     }
 

@@ -135,7 +135,7 @@ impl Chunkserver {
         };
         let result = running.wait_for(Option::is_some).await;
         let result = result.ok().and_then(|result| result.clone());
-        result.unwrap_or_else(|| Err(Error::unavailable("the task that reconciles the members was aborted")))
+        result.unwrap_or_else(|| Err(Error::unavailable("the task that synchronizes replicas was aborted")))
     }
 
     async fn reconcile_members(
@@ -220,7 +220,7 @@ impl Chunkserver {
             }
             // Guard gap_overwritten: a member with another content would replace its own bytes of the block.
             if let Some(block) = gaps.iter().next().filter(|_| *is_gap_in_doubt) {
-                return Err(Error::Unreadable { handle, block, cause: "no other member has it".into() });
+                return Err(Error::Unreadable { handle, block, cause: "no other replica has it".into() });
             }
             fault::try_reach("reconcile::agreed").await?;
             let agreed = ContentSource { adopted: chosen.held.adopted, serial: chosen.held.end.serial };
@@ -397,9 +397,10 @@ impl Chunkserver {
             adopted => Origin::Adopted(adopted),
         };
         let content =
-            request.content.ok_or_else(|| Error::bad_argument("the adopt request has no content"))?;
-        let primary =
-            request.primary.ok_or_else(|| Error::bad_argument("the adopt request names no primary"))?;
+            request.content.ok_or_else(|| Error::bad_argument("the replica sync request has no content"))?;
+        let primary = request
+            .primary
+            .ok_or_else(|| Error::bad_argument("the replica sync request names no primary"))?;
         let primary = Peer::from(&primary);
         let rate = request.copy_bytes_per_second;
         let committed = request.committed;
@@ -426,7 +427,7 @@ impl Chunkserver {
         let work = tokio::spawn(gfs_proto::trace::inherit(work.in_current_span()));
         let done = async {
             work.await
-                .unwrap_or_else(|_| Err(Error::unavailable("the task that adopts the content was aborted")))
+                .unwrap_or_else(|_| Err(Error::unavailable("the task that syncs the replica was aborted")))
         };
         self.wait_unless_disk_hangs(handle, done).await
     }
@@ -446,7 +447,7 @@ impl Chunkserver {
             }
             // An adoption for an older version doesn't block this one, even if it still waits for its source.
             if state.adopting >= Some(version) {
-                return Err(Error::Busy { what: format!("{}, which is adopting content,", chunk.handle) });
+                return Err(Error::Busy { what: format!("{} is being resynchronized, so it", chunk.handle) });
             }
             let adoption =
                 self.store.begin_adoption_with(chunk.handle, version, content, origin, plan.known.clone());

@@ -362,7 +362,7 @@ impl Chunkserver {
         };
         let waited = timeout(request.timeout, in_time).await;
         let missing = |_| {
-            Error::unavailable(format!("{}: a mutation before {} is missing", chunk.handle, request.serial))
+            Error::unavailable(format!("{}: a write before {} has not arrived", chunk.handle, request.serial))
         };
         if let Some(ticket) = waited.map_err(missing)?? {
             let durable = self.wait_as_disk_call(chunk.handle, ticket).await?;
@@ -401,7 +401,7 @@ impl Chunkserver {
         if payload.length() != order.length {
             let (found, named) = (payload.length(), order.length);
             return Err(Error::bad_argument(format!(
-                "the payload has {found} bytes, but the order says {named}"
+                "the payload has {found} bytes, but the primary's request says {named}"
             )));
         }
         let mutation = to_store_mutation(version, &order, &payload, first_unacked, durability.into());
@@ -458,12 +458,12 @@ fn write_reply(offset: u32, committed: ChunkPosition) -> pb::WriteReplyMeta {
 fn to_replica_request(request: &WriteRequest) -> Result<Request> {
     let is_sync = request.kind == MutationKind::Sync;
     if !is_sync && request.length == 0 {
-        return Err(Error::bad_argument("the mutation has no data"));
+        return Err(Error::bad_argument("the write request has no data"));
     }
     if !is_sync
         && (request.request == RequestId::default() || request.request.client >= FIRST_RESERVED_CLIENT)
     {
-        return Err(Error::bad_argument("the mutation has no request id"));
+        return Err(Error::bad_argument("the write request has no request id"));
     }
     let WriteRequest { kind, offset, length, only_extends, .. } = *request;
     Ok(Request { id: request.request, kind, offset, length, only_extends })

@@ -107,7 +107,7 @@ impl Chunk {
         }
         match self.members.lock().as_ref().filter(|known| known.version == version) {
             Some(known) if known.uuids.is_empty() || known.uuids.contains(&server) => Ok(()),
-            Some(_) => Err(Error::Denied { what: format!("{handle}: the caller is no member of its grant") }),
+            Some(_) => Err(Error::Denied { what: format!("{handle}: the caller holds no current replica") }),
             None => Err(Error::NotPrimary { handle, version }),
         }
     }

@@ -45,7 +45,7 @@ impl CopiesInProgress {
         if is_first {
             Ok(CopyInProgress(self, copy))
         } else {
-            Err(Error::Busy { what: format!("the copy {copy}") })
+            Err(Error::Busy { what: format!("new copy {copy}") })
         }
     }
 }

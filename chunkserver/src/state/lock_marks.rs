@@ -72,7 +72,7 @@ impl Chunkserver {
         if fence.is_valid(self.now()) && self.lock_marks.lock().allows(mark) {
             return Ok(());
         }
-        Err(Error::Busy { what: "the chunkserver, which can't confirm the locks of this client,".to_owned() })
+        Err(Error::Busy { what: "this client's locks are not confirmed yet, so the chunkserver".to_owned() })
     }
 }
 

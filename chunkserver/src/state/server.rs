@@ -256,7 +256,7 @@ impl Chunkserver {
     /// Cluster and server id. Fails with [`Error::Unavailable`] before the first registration.
     pub(crate) fn identity(&self) -> Result<(ClusterId, ServerId)> {
         let identity = *self.identity.read();
-        identity.ok_or_else(|| Error::unavailable("this chunkserver has not registered yet"))
+        identity.ok_or_else(|| Error::unavailable("this chunkserver has not registered with the masters yet"))
     }
 
     /// This server's id; 0 before the first registration.

@@ -128,7 +128,7 @@ async fn run_expiry_round(server: &Arc<Chunkserver>, after: ClientId) -> Result<
     let request =
         pb::ExpiredClientsRequest { cluster: cluster.to_string(), server: us.raw(), clients: unknown };
     let answer = timeout(ASK_TIMEOUT, leader.expired_clients(request)).await;
-    let answer = answer.map_err(|_| Error::unavailable("no answer in time"))??.into_inner();
+    let answer = answer.map_err(|_| Error::unavailable("the master did not answer in time"))??.into_inner();
     let keep = Duration::from_millis(answer.keep_ms);
     forget_request_ids(server, note_expired_and_list_due(server, clients, answer.expired, keep)).await?;
     Ok(RoundResult { next, keep })

@@ -323,7 +323,7 @@ impl Chunkserver {
         }
         let own = self.store.lost_replicas().filter(|handle| self.owns(handle.raw()));
         let lost = own.inspect(|handle| self.record_change(*handle, Change::Removed)).count();
-        tracing::warn!(lost, "dropped the chunks of a failed disk: the masters replace them");
+        tracing::warn!(lost, "dropped the chunks of a failed disk: the masters re-replicate them");
         self.leader.request_heartbeat();
     }
 }

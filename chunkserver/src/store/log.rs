@@ -195,7 +195,7 @@ impl Log {
         while queue.durable < sequence {
             self.shared.check_running(&queue)?;
             if self.inline_writer.is_some() && queue.entries.is_empty() {
-                return Err(Error::Busy { what: "the log, which never got the awaited record," });
+                return Err(Error::Busy { what: "the write-ahead log, which lacks an expected record," });
             }
             self.wait_or_write(&self.shared.progress, &mut queue)?;
         }
@@ -391,7 +391,7 @@ impl Writer {
                 return Err(error.clone());
             }
             if self.inline {
-                return Err(Error::Busy { what: "the log, which has no free segment," });
+                return Err(Error::Busy { what: "the write-ahead log, which has no free segment," });
             }
             self.shared.work.wait(&mut queue);
         };

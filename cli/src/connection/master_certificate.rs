@@ -68,7 +68,7 @@ pub(crate) async fn wait_for_certificate(data: &Path, timeout: Duration) -> Resu
             let step = if is_temporary {
                 "it gets one when all masters and shadows answer: start those that are off, or remove them"
             } else {
-                "an unsecured cluster needs no login, and `gfs access prepare` begins to secure it; in any other, \
+                "an unsecured cluster needs no login (`gfs access prepare` begins to secure it); in a secured one, \
                  start this master"
             };
             return Err(ErrorWithAdvice { what, step: step.to_owned(), code: exit::OTHER }.into());

@@ -239,7 +239,7 @@ impl Visit<'_> {
         let is_postponed = run.settings.deletion.is_some_and(|deletion| !deletion.comes_first)
             && self.selection == Selection::All;
         if let Some(source) = successor.filter(|_| is_postponed) {
-            ensure!(is_all, "the target has a directory with this name, with excluded entries: remove it");
+            ensure!(is_all, "a directory with this name in the target has excluded entries: remove it");
             run.postponed
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1))
                 .ok();

@@ -161,7 +161,7 @@ impl Survey {
             "nothing was deleted or copied: the source lacks {extra} of the target's {} {unit}",
             kept + extra
         );
-        Err(error_with_advice(exit::USAGE, what, "check both paths; --delete-most removes more than half"))
+        Err(error_with_advice(exit::USAGE, what, "check both paths; deleting over half needs --delete-most"))
     }
 }
 

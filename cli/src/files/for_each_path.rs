@@ -49,7 +49,7 @@ impl PathTally {
 
     /// Reports a directory that a search could not enter.
     pub(crate) fn report_closed(&mut self, path: &str) {
-        let what = format!("{path}: listing a directory needs the rights r and x");
+        let what = format!("{path}: listing a directory needs read and execute (r, x) permission");
         self.report_failure(path, &Cause::Denied { what }.into());
     }
 

@@ -90,7 +90,7 @@ fn no_match_error(argument: &str) -> anyhow::Error {
 }
 
 fn literal_brackets_error(argument: &str) -> anyhow::Error {
-    let step = "brackets alone are no pattern here; `gfs ls` with the same argument lists what they match";
+    let step = "brackets alone are not wildcards here; `gfs ls` with the same argument lists what they match";
     error_with_advice(exit::NOT_FOUND, format!("{argument}: not found"), step)
 }
 

@@ -108,7 +108,7 @@ impl NewModes {
         {
             Err(error) if failed_with!(error, NotUpgraded) => {
                 print_to_stderr(
-                    "gfs: this cluster version has no modes: new files get 644, and directories 755",
+                    "gfs: this cluster version does not support file modes: new files get 644, and directories 755",
                 );
                 Ok(false)
             }

@@ -14,6 +14,6 @@ pub(crate) fn exit_with_parent() -> Result<()> {
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     // The kernel sends no signal if the parent had ended before this request.
     let is_alive = rustix::process::getppid() == Some(parent);
-    anyhow::ensure!(is_alive, "the process that started this one has ended");
+    anyhow::ensure!(is_alive, "the parent process has exited");
     Ok(())
 }

@@ -29,10 +29,10 @@ impl Expiry {
         }
         match RetentionEnd::parse(text).map_err(|error| format!("{error}, or never"))?.after(now) {
             Some(date) if date <= now => {
-                Err(format!("{text:?} has passed: write a later date, or a time such as 90d"))
+                Err(format!("{text:?} is in the past: write a later date, or a time such as 90d"))
             }
             Some(date) if date <= now + LIFETIME_MAX => Ok(Self { date: Some(date) }),
-            Some(_) | None => Err(format!("{text:?} is more than 100 years away: write never")),
+            Some(_) | None => Err(format!("{text:?} is more than 100 years in the future: write never")),
         }
     }
 }

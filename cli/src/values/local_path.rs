@@ -25,7 +25,7 @@ pub(crate) fn resolve(typed: &Path) -> Result<PathBuf> {
         let path = std::path::absolute(typed)?;
         tracing::warn!(
             path = %path.display(), usual = %meant.display(),
-            "using a path that exists exactly as it is written: to use the usual one instead, stop the server and move the \
+            "using this path literally, because it exists as written: to use the expanded one instead, stop the server and move the \
              directory there"
         );
     }

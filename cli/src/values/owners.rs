@@ -78,8 +78,8 @@ fn find_user(name: &str) -> Result<(u32, Option<u32>), String> {
     };
     match found {
         Ok(Some(user)) => Ok(user),
-        Ok(None) => Err(format!("this machine has no user {name:?}: give the number")),
-        Err(error) => Err(format!("the user {name:?} can't be looked up ({error}): give the number")),
+        Ok(None) => Err(format!("this machine has no user {name:?}: give a numeric id")),
+        Err(error) => Err(format!("the user {name:?} can't be looked up ({error}): give a numeric id")),
     }
 }
 
@@ -89,8 +89,8 @@ pub(crate) fn find_group(name: &str) -> Result<u32, String> {
     }
     match Group::from_name(name) {
         Ok(Some(group)) => Ok(group.gid.as_raw()),
-        Ok(None) => Err(format!("this machine has no group {name:?}: give the number")),
-        Err(error) => Err(format!("the group {name:?} can't be looked up ({error}): give the number")),
+        Ok(None) => Err(format!("this machine has no group {name:?}: give a numeric id")),
+        Err(error) => Err(format!("the group {name:?} can't be looked up ({error}): give a numeric id")),
     }
 }
 

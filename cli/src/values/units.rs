@@ -93,7 +93,7 @@ pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
         parse_duration(text)?
     };
     if time.is_zero() {
-        return Err("no command ends in no time: write 30s, or 1d to wait for as long as it takes".to_owned());
+        return Err("the timeout can't be 0: write 30s, or 1d to wait for as long as it takes".to_owned());
     }
     Ok(time)
 }
@@ -102,7 +102,7 @@ pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
 pub(crate) fn parse_unambiguous_duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = split_number(text.trim());
     if unit.trim() == "m" && !number.is_empty() {
-        return Err(format!("{text:?} can be minutes or months: write {number}min, or days such as 30d"));
+        return Err(format!("{text:?} could mean minutes or months: write {number}min, or days such as 30d"));
     }
     parse_duration(text)
 }
@@ -128,7 +128,7 @@ pub(crate) fn parse_switch(text: &str) -> Result<bool, String> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
         "false" | "no" | "off" | "0" => Ok(false),
-        _ => Err(format!("{text:?} can't be understood: write true or false")),
+        _ => Err(format!("{text:?} is not valid: write true or false")),
     }
 }
 

@@ -348,7 +348,7 @@ impl MasterGroup {
             (Some(version), Some(_)) if hold => Ok(version),
             (_, Some(error)) => Err(error),
             (None, None) => Err(Error::NotUpgraded {
-                what: "no master of this cluster can hold its version yet: upgrade one master, then hold it"
+                what: "all masters are too old to hold the cluster version: upgrade one, then try again"
                     .to_owned(),
             }),
         }

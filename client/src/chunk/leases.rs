@@ -241,7 +241,7 @@ impl Core {
         let (reply, asked_at) = self.masters.ask_leader(timeout, ask).await?;
         self.masters.observe_rev(reply.rev);
         self.cache_lease(file, index, reply.lease, asked_at)?
-            .ok_or_else(|| Error::internal("a master answered without a lease"))
+            .ok_or_else(|| Error::internal("a master's answer lacks the requested lease"))
     }
 
     /// Adds the chunk at index `count`, on the way to `last`. Returns `None` if the chunk exists already and has no lease now.

@@ -215,7 +215,7 @@ pub(crate) async fn read_piece_with(
         }
     }
     Err(Error::Busy {
-        what: format!("chunk {} of file {}, which other clients replace,", piece.index, file.id),
+        what: format!("other clients keep replacing chunk {} of file {}, so it", piece.index, file.id),
     })
 }
 

@@ -51,7 +51,7 @@ pub(crate) async fn connect_and_log_in(
     if candidates.tokens.is_empty() {
         if acting_for.is_some() {
             return Err(Error::NotLoggedIn {
-                what: "acting for a user needs the token of a gateway".to_owned(),
+                what: "acting on behalf of another user needs the token of a gateway".to_owned(),
             });
         }
         return connect(environment, masters, options)
@@ -176,10 +176,10 @@ impl Login {
                 Err(error @ Error::NotLoggedIn { .. }) if !was_refused && self.acting_for.is_none() => {
                     was_refused = true;
                     let step = file.map_or_else(
-                        || "restart this program with a new one".to_owned(),
+                        || "restart this program with a new token".to_owned(),
                         |file| {
                             format!(
-                                "save a new one of the same user: `gfs login --token-file {}`",
+                                "save a new token of the same user: `gfs login --token-file {}`",
                                 file.display()
                             )
                         },
@@ -335,7 +335,7 @@ async fn identify(core: &Core, saved: &Token) -> Result<pb::IdentifyReply> {
 }
 
 async fn save(file: Option<&Path>, new: &Token) -> Result<(), String> {
-    let (file, new) = (file.ok_or("the token is from no file")?.to_owned(), new.clone());
+    let (file, new) = (file.ok_or("the token was not loaded from a file")?.to_owned(), new.clone());
     let update = move || tokens::update(&file, &new).map_err(|error| format!("{}: {error}", file.display()));
     tokio::task::spawn_blocking(update).await.map_err(|error| error.to_string())?
 }

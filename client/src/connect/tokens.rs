@@ -229,7 +229,7 @@ fn lines_without(text: &str, is_unwanted: impl Fn(&Token) -> bool) -> (String, u
 }
 
 fn require_regular_file(found: &fs::Metadata) -> io::Result<()> {
-    if found.is_file() { Ok(()) } else { Err(io::Error::other("it is no regular file")) }
+    if found.is_file() { Ok(()) } else { Err(io::Error::other("it is not a regular file")) }
 }
 
 /// Replaces a file atomically. It keeps its owner and mode, and a symbolic link to it stays one.

@@ -125,7 +125,7 @@ pub(crate) async fn renew_holds(core: Weak<Core>, mut sessions: watch::Receiver<
             if core.holds.contains(id)
                 && let Err(error) = request_hold(&core, id).await
             {
-                tracing::warn!(%id, %error, "can't hold an open file: if it is deleted, its content is lost");
+                tracing::warn!(%id, %error, "can't tell the masters that a file is open: if it is deleted, it becomes unreadable");
             }
         }
     }

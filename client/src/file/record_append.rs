@@ -52,7 +52,7 @@ impl OpenFile {
             return Err(Error::TooLarge { what: "record".into(), size, limit: limit.into() });
         }
         if record.is_empty() {
-            return Err(Error::bad_argument("the record is empty"));
+            return Err(Error::bad_argument("can't append an empty record"));
         }
         match self.append_in_group(&record).await {
             Grouped::Answered(offset) => offset,

@@ -95,7 +95,7 @@ impl OpenFile {
             return Err(Error::TooLarge { what: "record".into(), size, limit });
         }
         if append.data.is_empty() {
-            return Err(Error::bad_argument("the record is empty"));
+            return Err(Error::bad_argument("can't append an empty record"));
         }
         if let Some(offset) = self.resume_border_write(append).await? {
             return Ok(offset);
@@ -145,7 +145,7 @@ impl OpenFile {
     }
 
     fn end_is_busy(&self) -> Error {
-        Error::Busy { what: format!("the end of file {}, where other clients write,", self.id()) }
+        Error::Busy { what: format!("other clients keep writing there, so the end of file {}", self.id()) }
     }
 
     /// One attempt. `None` if the end of the file is elsewhere by now.

@@ -445,7 +445,7 @@ impl Writer {
             Err(_) => {
                 let mut failed = self.stream.failed.lock();
                 Err(failed
-                    .get_or_insert_with(|| Error::internal("a task ended before it had written its data"))
+                    .get_or_insert_with(|| Error::internal("a background write ended before it was complete"))
                     .clone())
             }
         }

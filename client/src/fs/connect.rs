@@ -143,12 +143,12 @@ impl Connect {
         }
         if let Some((_, host)) = addresses.iter().find_map(|address| address.split_once("://")) {
             return Err(Error::invalid_input(format!(
-                "the address of a master has no scheme: write {host:?}"
+                "the address of a master must not have a URL scheme: write {host:?}"
             )));
         }
         if let Some(bytes) = self.write_buffer.filter(|bytes| *bytes < BUDGET_BYTES_MIN) {
             return Err(Error::invalid_input(format!(
-                "the option `write_buffer` is {bytes} bytes: give at least {BUDGET_BYTES_MIN}"
+                "the option `write_buffer` is {bytes} bytes: it must be at least {BUDGET_BYTES_MIN}"
             )));
         }
         let tokens = self.tokens.unwrap_or_else(|| match self.environment {

@@ -24,8 +24,7 @@ impl Version {
     pub(super) fn condition(self) -> Result<Condition> {
         if self.change == 0 {
             // Older masters report the change counter as 0, and in a condition 0 would mean "any version".
-            let what =
-                "the masters don't count changes yet, so no call can depend on them: upgrade the masters";
+            let what = "the masters are too old for conditional changes: upgrade the masters";
             return Err(Cause::NotUpgraded { what: what.to_owned() }.into());
         }
         Ok(Condition(gfs_types::pb::Condition { id: self.id.raw(), change: self.change }))
@@ -73,7 +72,7 @@ impl FromStr for Version {
         let parsed = text.split_once('-').and_then(|(id, change)| {
             Some(Self { id: EntryId::from_raw(id.parse().ok()?), change: change.parse().ok()? })
         });
-        parsed.ok_or_else(|| Error::invalid_input(format!("{text:?} is no version of an entry")))
+        parsed.ok_or_else(|| Error::invalid_input(format!("{text:?} is not a valid entry version")))
     }
 }
 

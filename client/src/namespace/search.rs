@@ -158,7 +158,7 @@ impl MasterGroup {
             .map(|found| SearchStep::parse(found, freshness))
             .collect::<Result<_>>()?;
         if reply.next == request.after && !reply.next.is_empty() {
-            return Err(Error::internal("a master's answer to a search leads to the same page again"));
+            return Err(Error::internal("the search is stuck: a master returned the same page again"));
         }
         Ok((found, Some(reply.next).filter(|next| !next.is_empty())))
     }

@@ -106,7 +106,7 @@ impl OpenFile {
     /// Appends records in one piece, and returns the position of the first.
     pub(crate) async fn append_records(&self, records: &[(RecordId, &[u8])]) -> Result<u64> {
         records.iter().try_for_each(|(_, payload)| self.check_payload_fits(payload))?;
-        let encoded = encode_all(records).ok_or_else(|| Error::internal("a checked record is too long"))?;
+        let encoded = encode_all(records).ok_or_else(|| Error::internal("a record is too long to encode"))?;
         self.append_via(encoded, if records.len() > 1 { DataPath::Primary } else { DataPath::Chain }).await
     }
 

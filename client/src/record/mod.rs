@@ -53,7 +53,7 @@ impl FromStr for RecordId {
         let parsed = text.split_once(':').and_then(|(producer, sequence)| {
             Some(Self { producer: u64::from_str_radix(producer, 16).ok()?, sequence: sequence.parse().ok()? })
         });
-        parsed.ok_or_else(|| Error::bad_argument(format!("{text:?} is no id of a record")))
+        parsed.ok_or_else(|| Error::bad_argument(format!("{text:?} is not a valid record id")))
     }
 }
 

@@ -234,7 +234,7 @@ impl Sessions {
             self.check_fence()?;
             if self.has_locks() {
                 deadline
-                    .pause(&Error::unavailable("the session with this client's locks gets no answer"))
+                    .pause(&Error::unavailable("the session that holds this client's locks gets no answer"))
                     .await?;
                 continue;
             }
@@ -246,7 +246,7 @@ impl Sessions {
             }
             if opened > 0 {
                 // Each session costs the masters memory: open few, and with pauses.
-                let over = Error::unavailable("a new session ended at once");
+                let over = Error::unavailable("a newly opened session with the masters ended at once");
                 if opened > REOPEN_MAX {
                     return Err(deadline.deadline_error(&over));
                 }

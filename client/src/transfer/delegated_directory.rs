@@ -178,7 +178,7 @@ impl OpenFile {
         if stored.is_none() {
             stored = core.try_store_in_one_step(target, &options, &Bytes::new()).await?;
         }
-        let stored = stored.ok_or_else(|| Error::unavailable("the masters can't make the file now"))?;
+        let stored = stored.ok_or_else(|| Error::unavailable("the masters can't create the file now"))?;
         core.cache.purge(self.id());
         self.state.update_chunk_count(stored.chunk_count, core.masters.sessions.min_rev());
         Ok(stored)

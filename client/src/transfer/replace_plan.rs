@@ -196,7 +196,7 @@ impl<'a> StorePlan<'a> {
         match old.kind {
             Kind::File if self.at.id().is_none() => Ok(()),
             Kind::File => {
-                Err(Error::bad_argument(format!("{path} is an id: a file is replaced by its path")))
+                Err(Error::bad_argument(format!("{path} is an id: to replace a file, give its path")))
             }
             Kind::Directory => Err(Error::IsADirectory { path }),
             Kind::Symlink | Kind::Fifo | Kind::Socket | Kind::CharacterDevice | Kind::BlockDevice => {

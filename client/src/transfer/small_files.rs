@@ -128,7 +128,7 @@ impl Core {
         let ids = servers.iter().map(|server| server.id.raw()).collect();
         let servers: Vec<Peer> = self.read_order(handle, &servers).iter().map(Server::to_peer).collect();
         let [first, others @ ..] = servers.as_slice() else {
-            return Err(Error::internal("a master named no server for a draft"));
+            return Err(Error::internal("a master named no chunkserver for the upload of a small file"));
         };
         // Guard draft_repeated: a draft is sent only once. After a failure, the next attempt uses a new handle.
         let payload = Payload::new(0, content.clone());
@@ -238,7 +238,7 @@ impl Core {
         let reply = self.masters.ask_upgraded_leader_within(timeout, rpc!(drafts.begin(request))).await?;
         self.small_files.set_leader_can_inherit(reply.can_inherit);
         let mut drafts = reply.drafts.into_iter();
-        let draft = drafts.next().ok_or_else(|| Error::internal("a master's answer lacks the draft"))?;
+        let draft = drafts.next().ok_or_else(|| Error::internal("a master's answer lacks the new chunk"))?;
         spares.keep(place, drafts.collect(), count, self.now());
         // A server may have become late while the master answered.
         for server in spares.late_servers(self.now()) {

@@ -161,7 +161,7 @@ async fn keep_touching(core: Arc<Core>, hidden: At) {
 /// Rewords the refusal of a written file whose name has come to lead to another group.
 pub(crate) fn explain_late_detour(error: Error, target: &At) -> Error {
     if let Error::Elsewhere { .. } = error {
-        Error::Changed { what: format!("the way to {target}") }
+        Error::Changed { what: format!("the path to {target}") }
     } else {
         error
     }

@@ -96,7 +96,7 @@ impl Core {
         match top.strip_suffix(path) {
             Some("") => Ok("/".into()),
             Some(start) => Ok(start.into()),
-            None => Err(Error::internal(format!("a search has met {} at {path}", self.group))),
+            None => Err(Error::internal(format!("a search found {} at the wrong path {path}", self.group))),
         }
     }
 }

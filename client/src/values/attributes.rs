@@ -47,7 +47,7 @@ impl Kind {
             pb::FileKind::Socket => Self::Socket,
             pb::FileKind::CharacterDevice => Self::CharacterDevice,
             pb::FileKind::BlockDevice => Self::BlockDevice,
-            pb::FileKind::Unspecified => return Err(Error::internal("a master sent an entry without kind")),
+            pb::FileKind::Unspecified => return Err(Error::internal("a master's answer lacks a file type")),
         })
     }
 }
@@ -185,7 +185,7 @@ impl Attributes {
     }
     /// Parses a master's answer to a change.
     pub(crate) fn parse(file: Option<pb::Attributes>) -> Result<Self> {
-        let file = file.ok_or_else(|| Error::internal("a master's answer lacks the attributes"))?;
+        let file = file.ok_or_else(|| Error::internal("a master's answer lacks the file's attributes"))?;
         let kind = Kind::parse(file.kind())?;
         let is_device = matches!(kind, Kind::CharacterDevice | Kind::BlockDevice);
         let id = EntryId::from_raw(file.id);

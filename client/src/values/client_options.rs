@@ -69,12 +69,12 @@ impl Options {
     pub(crate) fn validate(self) -> Result<Self> {
         if self.window == 0 || self.window > WINDOW_MAX {
             return Err(Error::bad_argument(format!(
-                "the option `window` is {}, not 1 to {WINDOW_MAX}",
+                "the option `window` is {}, but must be from 1 to {WINDOW_MAX}",
                 self.window
             )));
         }
         if self.patience.is_zero() {
-            return Err(Error::bad_argument("the option `patience` is zero"));
+            return Err(Error::bad_argument("the option `patience` (the timeout) must be greater than zero"));
         }
         Ok(self)
     }

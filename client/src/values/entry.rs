@@ -49,11 +49,11 @@ impl Entry {
     }
 
     pub(crate) fn parse(entry: Option<pb::Entry>) -> Result<Self> {
-        let entry = entry.ok_or_else(|| Error::internal("a master's answer lacks the entry"))?;
+        let entry = entry.ok_or_else(|| Error::internal("a master's answer lacks the file or directory"))?;
         let kind = match entry.kind() {
             pb::EntryKind::File => EntryKind::File,
             pb::EntryKind::Directory => EntryKind::Directory,
-            pb::EntryKind::Unspecified => return Err(Error::internal("a master sent an entry without kind")),
+            pb::EntryKind::Unspecified => return Err(Error::internal("a master's answer lacks a file type")),
         };
         Ok(Self {
             id: EntryId::from_raw(entry.id),

@@ -40,16 +40,16 @@ pub fn validate_id(id: &str) -> Result<()> {
     }
     // The text is not shown, because it may be a secret in the wrong place.
     Err(Cause::bad_argument(
-        "the id of a key has 3 to 128 letters, digits and `_`; `-`, `.`, `@` and `+` may follow the first",
+        "a key id must have 3 to 128 letters, digits and `_ - . @ +`, and must not start with `- . @ +`",
     )
     .into())
 }
 
 pub fn validate_secret(secret: &str) -> Result<()> {
     let rule = if !(SECRET_BYTES_MIN..=SECRET_BYTES_MAX).contains(&secret.len()) {
-        format!("the secret of a key has {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes")
+        format!("the secret of a key must have {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes")
     } else if secret.contains(char::is_control) || secret.trim() != secret {
-        "the secret of a key is one line, without control characters, and without a space at either end"
+        "the secret of a key must be one line, without control characters, and without a space at either end"
             .to_owned()
     } else {
         return Ok(());
@@ -63,7 +63,7 @@ pub fn validate(new: &NewKey) -> Result<()> {
     let grants = new.all_grants();
     match &new.policy {
         Some(_) if !grants.is_empty() => {
-            return refuse("a key has either a policy or rights for paths".to_owned());
+            return refuse("a key can have a policy or rights for paths, but not both".to_owned());
         }
         Some(text) => {
             document::parse_new(text, Subject::Key)
@@ -81,7 +81,7 @@ pub fn validate(new: &NewKey) -> Result<()> {
         return Err(needs_user().into());
     }
     if new.ends_with_user && new.expires.is_some() {
-        return refuse("a key expires either at its own date or with its user".to_owned());
+        return refuse("a key can expire at its own date or with its user, but not both".to_owned());
     }
     Ok(())
 }
@@ -227,7 +227,7 @@ async fn find_ordinary_user(fs: &Gfs, name: &str) -> Result<KeyUser> {
     if user.kind != UserKind::User {
         let kind = user.kind.name();
         return Err(Cause::bad_argument(format!(
-            "{name} is of the kind {kind}: keys act only for ordinary users"
+            "{name} is of the kind {kind}: only ordinary users can have keys"
         ))
         .into());
     }

@@ -106,7 +106,7 @@ impl KeyCache {
         let key = key.map(KnownKey::new).transpose().map_err(|_| {
             s3_error!(
                 ServiceUnavailable,
-                "the policy of this access key is of a newer release: upgrade this gateway"
+                "the policy of this access key needs a newer release: upgrade this gateway"
             )
         })?;
         let key = match key {
@@ -217,7 +217,7 @@ async fn admit(
             _ if name.starts_with("response-") && !context.is_signed() => {
                 return Err(s3_error!(
                     InvalidRequest,
-                    "only signed requests may have parameters response-.."
+                    "only signed requests may use the response-* parameters"
                 ));
             }
             _ => continue,
@@ -229,7 +229,7 @@ async fn admit(
     }
     let sets_lock = operation.is(Action::PutObjectRetention) || operation.is(Action::PutObjectLegalHold);
     if !context.is_signed() && (sets_lock || context.lock_actions().next().is_some()) {
-        return Err(s3_error!(AccessDenied, "only signed requests may set locks"));
+        return Err(s3_error!(AccessDenied, "only signed requests may set object locks"));
     }
     context.settings = context.caller.gateway.settings.of_bucket(bucket).await?;
     bucket.clone_into(&mut context.bucket);

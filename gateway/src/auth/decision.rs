@@ -293,7 +293,7 @@ impl RequestContext {
             match *error.code() == S3ErrorCode::AccessDenied {
                 true => s3_error!(
                     AccessDenied,
-                    "the bucket's owner is disabled, or no user any more, so its policy allows nothing"
+                    "the bucket's owner is disabled or was removed, so the bucket's policy allows nothing"
                 ),
                 false => error,
             }

@@ -194,7 +194,7 @@ impl UserConnections {
 /// Why no gateway acts for `wanted`; `None` if they do. `found` is the user who has that name.
 pub(crate) fn why_refused(wanted: &KeyUser, found: Option<&User>) -> Option<&'static str> {
     match found.filter(|user| wanted.is(user)) {
-        None => Some("was removed, or has got another uid"),
+        None => Some("was removed, or has a different uid now"),
         Some(user) if user.is_disabled => Some("is disabled"),
         Some(user) if user.directory.is_some() => Some("is confined to a directory, and so can have no keys"),
         Some(_) => None,

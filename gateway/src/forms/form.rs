@@ -91,7 +91,7 @@ impl Form {
             lengths = *policy.lengths.start()..=PUT_BYTES_MAX.min(*policy.lengths.end());
         }
         if fields.value("bucket").is_some_and(|named| named != target.bucket) {
-            return Err(s3_error!(InvalidArgument, "the field bucket names another bucket than the URL"));
+            return Err(s3_error!(InvalidArgument, "the field `bucket` differs from the URL's bucket"));
         }
 
         let mut headers = fields.to_headers()?;

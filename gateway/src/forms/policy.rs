@@ -60,7 +60,7 @@ impl FormPolicy {
         for condition in &document.conditions {
             policy.add_condition(condition).ok_or_else(|| {
                 invalid(&format!(
-                    "{condition} is no valid condition of eq, starts-with or content-length-range"
+                    "{condition} is not a valid condition: use eq, starts-with or content-length-range"
                 ))
             })?;
         }

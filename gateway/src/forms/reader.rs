@@ -107,7 +107,7 @@ impl FormReader {
             if let Some(after) = found.and(self.buffer.get(length..length + 2)) {
                 self.is_closed = after == b"--";
                 if !self.is_closed && after != b"\r\n" {
-                    return Err(malformed("a line begins with its boundary, and goes on"));
+                    return Err(malformed("a boundary line has extra characters"));
                 }
                 self.buffer.advance(length);
                 self.field_bytes += length;

@@ -89,7 +89,7 @@ impl IncomingBody {
                 // If the connection is lost, the body can end as if it were complete.
                 return match self.left {
                     Some(1..) => {
-                        Err(Error::new(ErrorKind::UnexpectedEof, "the client has sent less than announced"))
+                        Err(Error::new(ErrorKind::UnexpectedEof, "the body is shorter than its stated size"))
                     }
                     Some(0) | None => Ok(None),
                 };

@@ -49,7 +49,7 @@ impl Sandbox {
         let parse = |url: &String| {
             WebUi::parse(url).ok_or_else(|| {
                 Cause::bad_argument(format!(
-                    "{url:?} is no URL of a web UI: write it like https://gfs.example.com/"
+                    "{url:?} is not a valid URL for the web UI: write it like https://gfs.example.com/"
                 ))
             })
         };

@@ -58,7 +58,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for TracedBody<B> {
         let polled = timing.enter(|| Pin::new(body).poll_frame(cx));
         match &polled {
             Poll::Ready(Some(Ok(frame))) => timing.add_bytes(frame.data_ref().map_or(0, Bytes::len)),
-            Poll::Ready(Some(Err(_))) => timing.fail(Failure::fault("the answer broke off")),
+            Poll::Ready(Some(Err(_))) => timing.fail(Failure::fault("the response was interrupted")),
             Poll::Ready(None) | Poll::Pending => {}
         }
         polled

@@ -22,7 +22,7 @@ const TRANSITION_MINIMUMS: [&str; 2] = ["all_storage_classes_128K", "varies_by_s
 
 pub(crate) fn parse(rules: Vec<LifecycleRule>, transition_minimum: Option<&str>) -> S3Result<Lifecycle> {
     if rules.is_empty() || rules.len() > RULES_MAX {
-        return Err(s3_error!(MalformedXML, "a lifecycle has 1 to {RULES_MAX} rules"));
+        return Err(s3_error!(MalformedXML, "a lifecycle must have 1 to {RULES_MAX} rules"));
     }
     if transition_minimum.is_some_and(|sent| !TRANSITION_MINIMUMS.contains(&sent)) {
         return Err(s3_error!(InvalidArgument, "x-amz-transition-default-minimum-object-size is not valid"));
@@ -38,12 +38,12 @@ pub(crate) fn parse(rules: Vec<LifecycleRule>, transition_minimum: Option<&str>)
 fn parse_rule(sent: LifecycleRule) -> S3Result<Rule> {
     let id = sent.id.filter(|id| !id.is_empty()).unwrap_or_else(random_id);
     if id.chars().count() > ID_LETTERS_MAX {
-        return Err(s3_error!(InvalidArgument, "the ID of a rule has at most {ID_LETTERS_MAX} characters"));
+        return Err(s3_error!(InvalidArgument, "a rule's ID can have at most {ID_LETTERS_MAX} characters"));
     }
     let disabled = match sent.status.as_str() {
         ExpirationStatus::ENABLED => false,
         ExpirationStatus::DISABLED => true,
-        _ => return Err(s3_error!(MalformedXML, "the Status of a rule is Enabled or Disabled")),
+        _ => return Err(s3_error!(MalformedXML, "the Status of a rule must be Enabled or Disabled")),
     };
     let upload_days = sent.abort_incomplete_multipart_upload.map(|abort| abort.days_after_initiation);
     let rule = Rule {
@@ -87,7 +87,7 @@ fn parse_expiry(sent: LifecycleExpiration) -> S3Result<Expiry> {
         (None, None, Some(removes)) => Ok(Expiry::Markers(removes)),
         _ => Err(s3_error!(
             MalformedXML,
-            "Expiration has exactly one of Days, Date and ExpiredObjectDeleteMarker"
+            "Expiration must have exactly one of Days, Date and ExpiredObjectDeleteMarker"
         )),
     }
 }
@@ -120,14 +120,14 @@ fn parse_filter(sent: Option<LifecycleRuleFilter>, legacy_prefix: Option<String>
     // mc sends an empty filter beside the prefix of a rule that it has read.
     if let Some(prefix) = legacy_prefix.filter(|prefix| !has_filter || !prefix.is_empty()) {
         if !filter.prefix().is_empty() || filter.has_size() || !filter.tags.is_empty() {
-            return Err(s3_error!(MalformedXML, "a rule has a Filter or a Prefix, not both"));
+            return Err(s3_error!(MalformedXML, "a rule can have a Filter or a Prefix, not both"));
         }
         return Ok(Filter { form: FilterForm::Legacy, prefix: Some(prefix), ..Filter::default() });
     }
     if filter.below_bytes.is_some_and(|below| below <= filter.above_bytes.unwrap_or(0)) {
         return Err(s3_error!(
             InvalidArgument,
-            "ObjectSizeLessThan must be above 0 and ObjectSizeGreaterThan"
+            "ObjectSizeLessThan must be above 0, and above ObjectSizeGreaterThan"
         ));
     }
     let sizes = filter.above_bytes.iter().chain(&filter.below_bytes).count();

@@ -37,7 +37,7 @@ pub(crate) fn check_prefix_of_rule(prefix: &str) -> S3Result<()> {
     if directories.into_iter().flatten().any(|name| ["", ".", ".."].contains(&name)) {
         return Err(s3_error!(
             InvalidArgument,
-            "no key has the prefix of this rule: write it like `tmp/`, without a slash at its beginning, `//` or `./`"
+            "the rule's prefix can never match a key: write it like `tmp/`, without a leading slash, `//` or `./`"
         ));
     }
     if prefix.contains('*') {

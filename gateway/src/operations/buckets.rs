@@ -87,7 +87,7 @@ impl Gateway {
                 let root = self.store.root.path();
                 Err(s3_error!(
                     InternalError,
-                    "the directory of the buckets is missing: `gfs mkdir -p {root}`"
+                    "the directory of the buckets is missing: create it with `gfs mkdir -p {root}`"
                 ))
             }
             Err(error) => Err(to_s3_error(error)),
@@ -109,7 +109,7 @@ impl Gateway {
     async fn remove_unfinished_bucket(&self, bucket: &Attributes) {
         let at = At::from(self.store.root.bucket_path(&bucket.name)).itself();
         if let Err(error) = self.store.fs.remove(at).only_directory().await {
-            tracing::warn!(bucket = bucket.name, %error, "new bucket stays without its object lock or tags");
+            tracing::warn!(bucket = bucket.name, %error, "a new bucket was created without its object lock or tags");
         }
     }
 
@@ -203,5 +203,5 @@ pub(crate) fn check_acl_is_unchanged(is_canned: bool, sent: Option<&AccessContro
     if is_unchanged {
         return Ok(());
     }
-    Err(s3_error!(NotImplemented, "the only ACL is `private`: a bucket policy gives rights to others"))
+    Err(s3_error!(NotImplemented, "only the ACL `private` is supported: use a bucket policy for sharing"))
 }

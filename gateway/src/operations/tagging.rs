@@ -43,7 +43,7 @@ pub(crate) fn parse_tags_of_new_bucket(xml: &[u8]) -> S3Result<Tags> {
             _ => element.content::<String>().map(drop),
         })
     });
-    read.map_err(|_| s3_error!(MalformedXML, "each Tag has one Key and one Value"))?;
+    read.map_err(|_| s3_error!(MalformedXML, "each Tag must have one Key and one Value"))?;
     from_tag_set(tags, BUCKET_TAGS_MAX)
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn validate_tags(pairs: Vec<(String, String)>, count_max: usize) -> S
     if tags.iter().any(is_long) {
         return Err(s3_error!(
             InvalidTag,
-            "A tag key has 1 to {TAG_NAME_MAX} characters, a tag value at most {TAG_VALUE_MAX}"
+            "A tag key must have 1 to {TAG_NAME_MAX} characters, a tag value at most {TAG_VALUE_MAX}"
         ));
     }
     Ok(tags)

@@ -59,7 +59,7 @@ pub(crate) fn parse(text: &str, subject: Subject<'_>) -> Result<Policy> {
             ("version", _) => return Err(Malformed("Version must be \"2012-10-17\"".to_owned())),
             ("id", _) => {}
             ("statement", _) => listed = items(value),
-            _ => return Err(Malformed(format!("a policy has Version, Id and Statement, but no {name:?}"))),
+            _ => return Err(Malformed(format!("a policy allows Version, Id and Statement, not {name:?}"))),
         }
     }
     if listed.is_empty() {
@@ -74,7 +74,7 @@ pub(crate) fn parse(text: &str, subject: Subject<'_>) -> Result<Policy> {
     let statements: Vec<Statement> = numbered.collect::<Result<_>>()?;
     if statements.iter().flat_map(patterns_of).map(Pattern::slow_tokens).sum::<usize>() > SLOW_TOKENS_MAX {
         return Err(Malformed(format!(
-            "the policy has more than {SLOW_TOKENS_MAX} of `?`, variables and texts beside them after a `*`: use fewer"
+            "the policy is too complex: more than {SLOW_TOKENS_MAX} `?`, variables and adjacent strings follow a `*`"
         )));
     }
     Ok(Policy { statements, users: BTreeMap::new() })
@@ -110,7 +110,7 @@ fn fields<'a>(json: &'a Json, what: &str) -> Result<&'a [(String, Json)]> {
     let Json::Object(fields) = json else { return Err(Malformed(format!("{what} must be an object"))) };
     let mut seen = BTreeSet::new();
     match fields.iter().find(|(name, _)| !seen.insert(name.to_ascii_lowercase())) {
-        Some((name, _)) => Err(Malformed(format!("{what} has {name:?} twice: join the two"))),
+        Some((name, _)) => Err(Malformed(format!("{what} has {name:?} twice: merge them"))),
         None => Ok(fields),
     }
 }
@@ -124,7 +124,7 @@ fn texts<'a>(json: &'a Json, what: &str) -> Result<Vec<&'a str>> {
     let texts =
         items(json).iter().map(|item| if let Json::Text(text) = item { Some(text.as_str()) } else { None });
     let texts = texts.collect::<Option<Vec<_>>>().filter(|texts| !texts.is_empty());
-    texts.ok_or_else(|| Malformed(format!("{what} must be a text, or a list of at least one")))
+    texts.ok_or_else(|| Malformed(format!("{what} must be a string, or a list of at least one string")))
 }
 
 fn parse_pattern(text: &str, wildcards: Wildcards) -> Result<Pattern> {
@@ -155,7 +155,7 @@ fn parse_statement(json: &Json, number: usize, subject: Subject<'_>) -> Result<S
                 return Err(Unsupported(negated() + ", or test aws:username with StringNotEquals"));
             }
             "notaction" | "notresource" => return Err(Unsupported(negated())),
-            _ => return Err(Malformed(format!("{name:?} is no element of a statement"))),
+            _ => return Err(Malformed(format!("{name:?} is not a valid element of a statement"))),
         }
     }
     let mut key_principals = Vec::new();
@@ -163,7 +163,7 @@ fn parse_statement(json: &Json, number: usize, subject: Subject<'_>) -> Result<S
         (Subject::Bucket(_), _) => parse_principals(required("Principal")?, &mut key_principals)?,
         (Subject::Key, None) => Principals::Everybody,
         (Subject::Key, Some(_)) => {
-            return Err(Malformed("the policy of a key has no Principal: leave it out".to_owned()));
+            return Err(Malformed("the policy of a key must not have a Principal: leave it out".to_owned()));
         }
     };
     // Before the resources: MinIO's statements for `admin:..` and `kms:..` have none.
@@ -267,7 +267,7 @@ fn parse_resource(text: &str, subject: Subject<'_>) -> Result<Pattern> {
     let pattern = parse_pattern(name, Wildcards::On)?;
     if name.starts_with('/') || ["//", "/./", "/../"].iter().any(|bad| pattern.contains(bad)) {
         return Err(Malformed(format!(
-            "no object can match {text:?}: keys have no empty names, `.` or `..`"
+            "no object can match {text:?}: keys can't have empty, `.` or `..` segments"
         )));
     }
     match (reach_of(&pattern, subject), subject) {
@@ -347,7 +347,7 @@ fn parse_conditions(json: &Json) -> Result<Vec<Condition>> {
     for (operator, tests) in fields(json, "Condition")? {
         let tests = fields(tests, &format!("{operator:?}"))?;
         if tests.is_empty() {
-            return Err(Malformed(format!("the operator {operator:?} tests no key")));
+            return Err(Malformed(format!("the operator {operator:?} has no condition key")));
         }
         for (name, values) in tests {
             conditions.push(parse_condition(operator, name, &texts(values, &format!("{name:?}"))?)?);
@@ -367,7 +367,7 @@ fn parse_condition(operator: &str, name: &str, values: &[&str]) -> Result<Condit
     let truths = || {
         let truths: std::result::Result<Vec<bool>, _> =
             values.iter().map(|text| text.to_ascii_lowercase().parse()).collect();
-        truths.map_err(|_| Malformed(format!("{operator} compares {name} with \"true\" or \"false\"")))
+        truths.map_err(|_| Malformed(format!("{operator} must compare {name} with \"true\" or \"false\"")))
     };
     let patterns = |wildcards| {
         // Clients send the source of a copy with or without a slash at its beginning.

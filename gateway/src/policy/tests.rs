@@ -84,7 +84,7 @@ fn rules_that_would_do_nothing_are_refused_by_name() {
         ),
         (false, "policy of a key", format!("{deny},'Action':'s3:ListAllMyBuckets','Resource':'*'")),
         (false, "not in this bucket", format!("{deny},'Action':'s3:*','Resource':'@bb/*'")),
-        (false, "empty names", format!("{deny},'Action':'s3:*','Resource':'@b//x'")),
+        (false, "can't have empty", format!("{deny},'Action':'s3:*','Resource':'@b//x'")),
         (
             false,
             "no s3:prefix",

@@ -112,7 +112,7 @@ impl CorsRule {
         if rule.id.as_ref().is_some_and(|id| id.chars().count() > ID_LETTERS_MAX) {
             return Err(s3_error!(
                 InvalidArgument,
-                "the ID of a rule has at most {ID_LETTERS_MAX} characters"
+                "a rule's ID can have at most {ID_LETTERS_MAX} characters"
             ));
         }
         if rule.max_age_seconds.is_some_and(i32::is_negative) {

@@ -63,7 +63,7 @@ pub enum SettingsError {
     #[error(transparent)]
     Cluster(#[from] Error),
     #[error(
-        "the bucket's setting {name:?} is damaged, or of a newer release: upgrade this program, or remove all \
+        "the bucket's setting {name:?} is damaged, or from a newer release: upgrade this program, or remove all \
          settings of the bucket with `gfs rm {file}`"
     )]
     Unreadable { name: String, file: String },

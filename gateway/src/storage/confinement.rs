@@ -148,7 +148,7 @@ impl ObjectStore {
             return Ok(bucket.id.into());
         }
         let key = path.strip_prefix(bucket_path.as_str()).and_then(|rest| rest.strip_prefix('/'));
-        let mut names = key.ok_or_else(|| Cause::internal("a request has left its bucket"))?.split('/');
+        let mut names = key.ok_or_else(|| Cause::internal("a path is outside of its bucket"))?.split('/');
         let last = names.next_back().unwrap_or_default();
         let (mut directory, mut is_staged) = (bucket.id, false);
         for name in names {
@@ -156,7 +156,7 @@ impl ObjectStore {
             is_staged |= name == UPLOADS;
             // Guard planted_link
             if entry.is_symlink() {
-                let what = "the key leads through a symbolic link, and this request follows none because of a policy";
+                let what = "the key leads through a symbolic link, but a policy forbids this request to follow links";
                 return Err(Cause::Denied { what: what.to_owned() }.into());
             }
             if !entry.is_directory() {

@@ -87,7 +87,7 @@ impl WriteCondition {
     pub(crate) fn parse(matching: Option<&str>, none: Option<&str>) -> S3Result<Self> {
         let parse = |header: Option<&str>| {
             let parsed = header.map(str::parse::<ETagCondition>).transpose();
-            parsed.map_err(|_| s3_error!(InvalidArgument, "a condition is neither an ETag in quotes nor *"))
+            parsed.map_err(|_| s3_error!(InvalidArgument, "a condition must be an ETag in quotes or *"))
         };
         match (parse(matching)?, parse(none)?) {
             (None, None) => Ok(Self::Always),
@@ -350,9 +350,9 @@ impl ObjectStore {
                     {
                         // The hidden file is gone: an earlier attempt has renamed it, or the upload was aborted.
                         let own = self.look_up(&path).await.ok().filter(|file| request_id.has_written(file));
-                        return own
-                            .map(Some)
-                            .ok_or_else(|| s3_error!(NoSuchUpload, "the upload was aborted meanwhile"));
+                        return own.map(Some).ok_or_else(|| {
+                            s3_error!(NoSuchUpload, "the upload was aborted during the request")
+                        });
                     }
                 }
                 // The change may have happened. The next attempt checks this.

@@ -295,6 +295,6 @@ async fn find_or_make(fs: &Gfs, parent: EntryId, name: &str, changes: Changes) -
     };
     let found = Some(found?).filter(Attributes::is_directory);
     found.ok_or_else(|| {
-        Cause::Denied { what: format!("{name} in this bucket is no directory: remove it") }.into()
+        Cause::Denied { what: format!("{name} in this bucket is not a directory: remove it") }.into()
     })
 }

@@ -68,7 +68,7 @@ impl Webhook {
         let known = serde_json::from_slice::<Self>(stored).ok().filter(|webhook| webhook.version == VERSION);
         known.map(|webhook| Self { name: name.to_owned(), ..webhook }).ok_or_else(|| Cause::NotUpgraded {
             what: format!(
-                "the webhook {name} is damaged, or of a newer release: upgrade this program, or add it again"
+                "the webhook {name} is damaged, or from a newer release: upgrade this program, or add it again"
             ),
         })
     }
@@ -79,7 +79,7 @@ pub(super) fn file_of(name: &str) -> Result<String, Cause> {
         return Ok(format!("{DIRECTORY}/{name}"));
     }
     Err(Cause::bad_argument(format!(
-        "the name of a webhook has 1 to {WEBHOOK_NAME_MAX} letters, digits, - and _"
+        "the name of a webhook must have 1 to {WEBHOOK_NAME_MAX} letters, digits, - and _"
     )))
 }
 

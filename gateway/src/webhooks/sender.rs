@@ -37,7 +37,7 @@ const SHORT_PAGE: usize = 32;
 /// Why a sender ends before it is idle. A gateway starts another one if events are waiting.
 #[derive(Debug, thiserror::Error)]
 enum Stop {
-    #[error("another gateway has the duty")]
+    #[error("another gateway sends these events")]
     Relieved,
     #[error(transparent)]
     Cluster(#[from] Error),

@@ -13,7 +13,7 @@ pub(crate) fn id(mut arguments: Arguments) -> Result<Reply> {
         true => Group::from_name(&name).map(|group| group.map(|group| group.gid.as_raw())),
         false => User::from_name(&name).map(|user| user.map(|user| user.uid.as_raw())),
     };
-    let failed = |error| Failure::other(format!("{name:?} can't be looked up ({error}): give the number"));
+    let failed = |error| Failure::other(format!("{name:?} can't be looked up ({error}): give a numeric id"));
     Ok(Reply::new().optional(found.map_err(failed)?))
 }
 

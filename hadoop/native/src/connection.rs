@@ -17,7 +17,7 @@ pub(crate) async fn connect(mut arguments: Arguments) -> Result<Reply> {
     let source = token_source(&mut arguments)?;
     if masters.is_empty() {
         let missing =
-            || Failure::other("no master is named: set fs.gfs.masters, as `gfs hadoop config` prints it");
+            || Failure::other("no master address: set fs.gfs.masters, as `gfs hadoop config` prints it");
         masters = tokens(&source)?.first().ok_or_else(missing)?.masters.join(",");
     }
     let connect = Gfs::connect(&masters)

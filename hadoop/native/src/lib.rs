@@ -36,7 +36,7 @@ fn run<'local, T: Default>(
             let _context = threads.enter();
             body(env)
         }));
-        let result = result.unwrap_or_else(|_| Err(Failure::bug("a panic, which is on standard error")));
+        let result = result.unwrap_or_else(|_| Err(Failure::bug("a panic (see standard error for details)")));
         result.or_else(|failure| failure.throw(env).map(|()| T::default()))
     };
     env.with_env(guarded).resolve::<ThrowRuntimeExAndDefault>()

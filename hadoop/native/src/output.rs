@@ -129,7 +129,7 @@ async fn open_locked(fs: &Gfs, path: &str) -> Result<(File, Lock)> {
     let lock = fs.lock(id).wait(Duration::ZERO).await.map_err(|error| error.named(path))?;
     let file = lock.fs().open(path).await?;
     if file.id() != id {
-        return Err(Failure::other(format!("{path} was replaced while it was opened: try again")));
+        return Err(Failure::other(format!("{path} was replaced while it was being opened: try again")));
     }
     Ok((file, lock))
 }

@@ -97,7 +97,7 @@ async fn open(directory: &Path, wanted: &str) -> Result<Backup> {
     let name = find_backup(names.iter().filter_map(|name| name.to_str()), wanted).ok_or_else(|| {
         let which = if wanted == NEWEST { "gfs-*.backup" } else { wanted };
         Error::unusable(
-            format!("the disk of backups has no file {which}"),
+            format!("the backup disk has no file {which}"),
             "put it there, or correct restore.file",
         )
     })?;
@@ -107,7 +107,7 @@ async fn open(directory: &Path, wanted: &str) -> Result<Backup> {
     let head = file.fill_buf().await.map_err(Error::io(format!("read {name}")))?;
     if !ENCRYPTED.iter().any(|start| head.starts_with(start)) {
         return Err(Error::unusable(
-            format!("{name} is no encrypted backup"),
+            format!("{name} is not an encrypted backup"),
             "encrypt it with `age`, or name another",
         ));
     }
@@ -149,7 +149,7 @@ async fn read_line(socket: impl AsyncBufRead + Unpin) -> Result<String> {
     let mut line = String::new();
     let read =
         async { socket.take(LINE_BYTES_MAX).read_line(&mut line).await.map_err(Error::io("read a line")) };
-    within(TIMEOUT, "the wait for a line", read).await?;
+    within(TIMEOUT, "waiting for a line from the peer", read).await?;
     Ok(line.trim_end().to_owned())
 }
 
@@ -184,7 +184,7 @@ mod tests {
         let _server = tokio::spawn(async move { serve(listener, &directory).await });
 
         for (wanted, why) in
-            [("plain", "no encrypted backup"), ("../outside", "has no file"), ("", "has no file")]
+            [("plain", "not an encrypted backup"), ("../outside", "has no file"), ("", "has no file")]
         {
             let error = fetch(&address, wanted, &copy).await.unwrap_err().to_string();
             assert!(error.contains(why) && !copy.exists(), "{error}");

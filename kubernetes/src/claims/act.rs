@@ -45,7 +45,7 @@ pub(super) async fn report_error(context: &Context, SnapshotError { content, mes
 pub(super) async fn attempt(context: &Context, work: &Work) -> bool {
     let (subject, events) = (work.step.subject(), &context.events);
     if let Some(about) = work.about.as_ref().filter(|_| work.step.is_copy()) {
-        events.normal(about, "Copying", "the source is being copied; large trees take turns").await;
+        events.normal(about, "Copying", "the source is being copied; large trees are copied in turn").await;
     }
     match (Box::pin(carry_out(context, &work.step)).await, &work.about) {
         (Ok(None), _) => {}

@@ -60,7 +60,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
     let client = loop {
         match release::connect().await {
             Ok(client) => break client,
-            Err(error) => tracing::error!(%error, "can't look after the cluster"),
+            Err(error) => tracing::error!(%error, "can't reconcile the cluster"),
         }
         sleep(CHORES_PERIOD).await;
     };

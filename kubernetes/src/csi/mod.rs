@@ -100,7 +100,7 @@ async fn keep_repairing(volumes: &Volumes, mut evictions: Option<Evictions>) {
         match (volumes.repair().await, &mut evictions) {
             (Ok(rebound), Some(evictions)) => evictions.tick(&rebound).await,
             (Ok(_), None) => {}
-            (Err(error), _) => tracing::warn!(error = error.message(), "can't look for dead mounts"),
+            (Err(error), _) => tracing::warn!(error = error.message(), "can't check for dead mounts"),
         }
         tokio::time::sleep(REPAIR_PERIOD).await;
     }

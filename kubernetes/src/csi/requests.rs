@@ -34,7 +34,7 @@ impl Stage {
         let directory = request.volume_context.remove("path").filter(|path| path.starts_with('/'));
         let directory = directory.ok_or_else(|| {
             Status::invalid_argument(
-                "the volume names no directory: set csi.volumeAttributes.path to an absolute path in gfs",
+                "the volume specifies no directory: set csi.volumeAttributes.path to an absolute path in gfs",
             )
         })?;
         let token = request.secrets.remove("token").filter(|token| !token.trim().is_empty());
@@ -69,7 +69,7 @@ impl Publish {
     pub(super) fn parse(request: csi::NodePublishVolumeRequest) -> Result<Self, Status> {
         let group = file_system(request.volume_capability)?.volume_mount_group;
         let wrong_group =
-            |_| Status::invalid_argument(format!("{group:?} is no fsGroup: use the number of a group"));
+            |_| Status::invalid_argument(format!("{group:?} is not a valid fsGroup: use a numeric group id"));
         let of_pod = |key| request.volume_context.get(&format!("csi.storage.k8s.io/pod.{key}")).cloned();
         let pod =
             || Some(PodName { namespace: of_pod("namespace")?, name: of_pod("name")?, uid: of_pod("uid")? });
@@ -97,7 +97,7 @@ pub(super) fn node_path(text: &str) -> Result<PathBuf, Status> {
         return Ok(path.to_owned());
     }
     Err(Status::invalid_argument(format!(
-        "{text:?} is no directory for a volume: use an absolute path without `..`"
+        "{text:?} is not a valid directory for a volume: use an absolute path without `..`"
     )))
 }
 
@@ -122,7 +122,7 @@ fn mount_option(option: &str) -> Result<String, Status> {
     // Mount options of other drivers can have passwords.
     let name = option.split('=').next().unwrap_or_default();
     Err(Status::invalid_argument(format!(
-        "the volume has the mount option {name:?}: in mountOptions of the PersistentVolume use only {}, memory=SIZE and timeout=TIME",
+        "the mount option {name:?} is not supported: in mountOptions of the PersistentVolume use only {}, memory=SIZE and timeout=TIME",
         OPTIONS.join(", ")
     )))
 }

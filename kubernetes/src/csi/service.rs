@@ -22,7 +22,7 @@ const CAPABILITIES: [rpc::Type; 5] = [
     rpc::Type::SingleNodeMultiWriter,
     rpc::Type::VolumeMountGroup,
 ];
-const DEAD: &str = "the volume's mount has ended: read the log of the node's mounter if it doesn't come back";
+const DEAD: &str = "the mount process has exited: read the log of the node's mounter if it doesn't come back";
 const REBOUND: &str = "the volume's mount was started again: restart the containers that don't have mountPropagation: HostToContainer";
 
 type Answer<T> = Result<Response<T>, Status>;

@@ -71,7 +71,7 @@ impl Volumes {
     async fn mounter(&self) -> Result<MounterClient<Channel>, Status> {
         let address = format!("unix://{}", self.directories.mounter_socket().display());
         Box::pin(MounterClient::connect(address)).await.map_err(|_| {
-            Status::unavailable("the mounter of gfs doesn't run on this node: look at its pod if this lasts")
+            Status::unavailable("the gfs mounter is not running on this node: check its pod if this persists")
         })
     }
 
@@ -173,7 +173,7 @@ impl Volumes {
         match read_table()?.top_at(staging) {
             Some(staged) if staged.is_gfs && !self.probe.is_dead(staging).await => Ok(staged.clone()),
             Some(_) | None => Err(Status::failed_precondition(
-                "the volume is not mounted on this node: read the log of the node's mounter if this lasts",
+                "the volume is not mounted on this node: read the log of the node's mounter if this persists",
             )),
         }
     }

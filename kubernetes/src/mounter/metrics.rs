@@ -102,7 +102,7 @@ fn render(mounts: &[Measured], unsaved: &[Unsaved]) -> String {
     );
     add(
         "gfs_mount_crashes_total",
-        "Mounts that have ended by themselves.",
+        "Mount processes that have exited unexpectedly.",
         by_volume(|mount| Some(mount.staged.crashes)),
     );
     let lost = by_volume(|mount| Some(mount.statistics.as_ref()?.lost_files));

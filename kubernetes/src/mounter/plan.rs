@@ -11,7 +11,7 @@ pub(super) const STORE_TIME_MAX: Duration = Duration::from_secs(90);
 /// After so many of these mounts, an hour, the changes are left to the volume's next pod: they may be damaged, or exceed
 /// the quota. Attempts that reach no master don't count.
 pub(super) const STORE_ATTEMPTS_MAX: u32 = 40;
-/// The pause after a mount has ended by itself. It doubles with each further one that ends soon.
+/// The pause after a mount process has exited unexpectedly. It doubles with each further one that ends soon.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 

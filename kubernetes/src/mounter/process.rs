@@ -88,7 +88,7 @@ async fn choose_program(newest: &Path) -> &Path {
     match tokio::time::timeout(CHECK_TIME_MAX, check).await {
         Ok(Ok(output)) if output.status.success() => newest,
         result => {
-            tracing::warn!(program = %newest.display(), ?result, "the driver's program doesn't run here: using the mounter's");
+            tracing::warn!(program = %newest.display(), ?result, "the driver's gfs binary can't run here: using the mounter's own");
             Path::new(OWN_PROGRAM)
         }
     }

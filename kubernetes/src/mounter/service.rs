@@ -108,7 +108,7 @@ impl Mounter {
         }
         volume
             .want(mount, token)
-            .map_err(|error| Status::unavailable(format!("can't note the volume on the node: {error}")))?;
+            .map_err(|error| Status::unavailable(format!("can't record the volume on the node: {error}")))?;
         Ok(shared.clone())
     }
 
@@ -117,7 +117,7 @@ impl Mounter {
         let Some(volume) = state.volumes.get(id) else { return Ok(None) };
         let released = volume.lock().release();
         released.map_err(|error| {
-            Status::unavailable(format!("can't note the volume's end on the node: {error}"))
+            Status::unavailable(format!("can't record the volume's removal on the node: {error}"))
         })?;
         Ok(Some(volume.clone()))
     }

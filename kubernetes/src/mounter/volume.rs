@@ -178,7 +178,7 @@ impl Volume {
             tracing::info!(volume = %self.id, code = ended.code, "unmounted");
             return Ok(());
         }
-        tracing::warn!(volume = %self.id, reason = ended.reason, "a mount has ended by itself");
+        tracing::warn!(volume = %self.id, reason = ended.reason, "a mount process has exited unexpectedly");
         self.failure = Some(ended);
         self.failures = if age > PAUSE_MAX && attempt.process.has_mounted() {
             0

@@ -20,7 +20,7 @@ pub(crate) fn lock(path: &Path) -> Result<File> {
     file.try_lock().map_err(|error| {
         Error::unusable(
             format!("can't lock {} ({error})", path.display()),
-            "wait until the former pod on this node has ended",
+            "wait until the previous pod on this node has terminated",
         )
     })?;
     Ok(file)
@@ -39,7 +39,7 @@ pub(crate) fn listen(path: &Path) -> Result<UnixListenerStream> {
 
 /// The error for a server that has ended by itself.
 pub(crate) fn ended(result: Result<(), impl std::fmt::Debug>) -> Error {
-    Error::unusable(format!("a server of this program has ended ({result:?})"), "start it again")
+    Error::unusable(format!("a server inside this process has stopped ({result:?})"), "start it again")
 }
 
 /// Completes at SIGTERM, from this call on.

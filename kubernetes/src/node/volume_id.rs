@@ -21,7 +21,7 @@ impl VolumeId {
             return Ok(Self(text.to_owned()));
         }
         Err(Status::invalid_argument(format!(
-            "{text:?} is no volumeHandle: use up to {BYTES_MAX} letters, digits and ._-, and begin with a letter or digit"
+            "{text:?} is not a valid volumeHandle: use up to {BYTES_MAX} letters, digits and ._-, and begin with a letter or digit"
         )))
     }
 

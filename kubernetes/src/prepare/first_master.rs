@@ -81,7 +81,7 @@ pub(super) async fn start(release: &Release, pod: &str, disk: &Disk, new: &NewCl
             }
             Ok(Step::Await(other)) => {
                 let text = format!(
-                    "{pod} has an empty disk, and makes no cluster before {other} has started and shown its disk: \
+                    "{pod} has an empty disk, and won't create a cluster until {other} has started and reported its disk: \
                      `kubectl describe pod {other}` says what holds it up"
                 );
                 events.normal(&masters, "WaitingForDisks", text).await;
@@ -95,7 +95,7 @@ pub(super) async fn start(release: &Release, pod: &str, disk: &Disk, new: &NewCl
                 events.warning(&masters, "MastersLost", text).await;
             }
             // Helm may not have made all objects yet.
-            Err(error) => tracing::warn!(%error, "can't look at the other disks"),
+            Err(error) => tracing::warn!(%error, "can't check the other disks"),
         }
         sleep(POLL).await;
     }

@@ -65,7 +65,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
             Args::Token { file } => wait_for_token(file).await,
         }
     };
-    let late = Error::TimedOut { what: "the wait that the log names".to_owned(), limit: TIMEOUT };
+    let late = Error::TimedOut { what: "the pod's preparation (see its log)".to_owned(), limit: TIMEOUT };
     timeout(TIMEOUT, Box::pin(work)).await.unwrap_or(Err(late))
 }
 

@@ -180,7 +180,7 @@ impl fmt::Display for Wait {
         let rounded_up =
             |left: &Duration| show_rough_duration(left.saturating_add(Duration::from_millis(999)));
         match self {
-            Self::TooShort => f.write_str("Too short to gain from coding."),
+            Self::TooShort => f.write_str("Too small to gain from erasure coding."),
             Self::Sparse => f.write_str("It consists mostly of holes, so shards would save no space."),
             Self::SharesBytes => f.write_str(
                 "Its replicas share their bytes with a snapshot or a copy, so shards would save no space.",
@@ -196,7 +196,7 @@ impl fmt::Display for Wait {
             Self::Changing => f.write_str("A write, a copy or a move has to finish first."),
             Self::NeedsRepair => f.write_str("A missing or damaged replica has to be repaired first."),
             Self::TurnedBack { left } => {
-                write!(f, "Turned back into replicas recently. Coding begins in {}.", rounded_up(left))
+                write!(f, "Converted to replicas recently. Coding begins in {}.", rounded_up(left))
             }
             Self::TooFewServers { code, have } => write!(
                 f,
@@ -212,19 +212,19 @@ impl fmt::Display for Wait {
             ),
             Self::OtherCode { has } => write!(
                 f,
-                "It stays coded as {has}, because a snapshot or a copy in another directory asks for that."
+                "It stays coded as {has}, because a snapshot or a copy in another directory requires that code."
             ),
             Self::Shared => f.write_str(
-                "Shared with a snapshot, a copy or an old version, so code=none leaves the shards.",
+                "Shared with a snapshot, a copy or an old version, so code=none does not convert it to replicas.",
             ),
             Self::NoRoom { goal } => write!(
                 f,
-                "Turning shards back into replicas needs {} with room. Start or add one, or make room.",
+                "Converting shards to replicas needs {} with free space. Start or add one, or free some space.",
                 count_of((*goal).into(), "chunkserver")
             ),
             Self::DeletionsStopped => f.write_str("Deletions are stopped: `gfs cluster status` says why."),
             Self::Counting => f.write_str("The chunkservers are still reporting to the leader."),
-            Self::Failed(error) => write!(f, "The last conversion failed, and is tried again: {error}."),
+            Self::Failed(error) => write!(f, "The last conversion failed, and will be retried: {error}."),
             Self::Queued => f.write_str(
                 "Queued. Conversions use a tenth of the repair rate (`gfs cluster set --repair-rate`).",
             ),

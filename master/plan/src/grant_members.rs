@@ -133,7 +133,7 @@ pub fn choose_members(inputs: &GrantInputs<'_>) -> Result<ChosenMembers> {
     // exception is a grant that replaces a pending one.
     let is_same = joiners.is_empty() && base.len() == present;
     if inputs.wanted_members != WantedMembers::Survivors && is_same && !inputs.pending {
-        return Err(Error::Busy { what: "every server that could take a replica".into() });
+        return Err(Error::Busy { what: "every chunkserver that could take a replica".into() });
     }
     let members = sort_ids(base.iter().chain(&joiners).copied().collect());
     Ok(ChosenMembers { members, base: sort_ids(base), primary })

@@ -97,7 +97,7 @@ impl DiskWatch {
                     target: LOG_TARGET,
                     ?directories,
                     wait_s = now.wait_s,
-                    "this master's disk hangs: check the disk; this master counts again when it answers"
+                    "this master's disk hangs: check the disk; this master rejoins the quorum when the disk answers"
                 ),
                 (true, false) => {
                     tracing::info!(target: LOG_TARGET, wait_s = before.wait_s, "this master's disk answers again")

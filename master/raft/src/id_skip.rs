@@ -77,13 +77,13 @@ async fn skip_ids(raft: &Raft, clock: &GroupClock, all_know_skip_ids: &impl Fn()
         // Go on without skipping. Assume a rolling upgrade, in which no state was restored from an older copy.
         tracing::warn!(
             target: LOG_TARGET,
-            "can't skip ids that may be in use: a master is silent, runs an older release or holds the cluster version"
+            "can't skip ids that may be in use: a master is down, runs an older release or holds the cluster version"
         );
         return Ok(());
     }
     let date = clock.date().await;
     if date == UnixMs::default() {
-        return Err(Error::unavailable("the masters' common time is not known yet"));
+        return Err(Error::unavailable("the masters have not agreed on the current time yet"));
     }
     propose(raft, &Proposal::internal(date, Command::SkipIds {})).await?.1?;
     tracing::info!(

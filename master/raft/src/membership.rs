@@ -101,7 +101,7 @@ pub(super) fn convert_write_error(error: RaftError<TypeConfig, ClientWriteError<
             ChangeMembershipError::EmptyMembership(_)
             | ChangeMembershipError::UnsupportedMembershipTransition(_)
             | ChangeMembershipError::NodeMetadataChanged(_) => Error::bad_argument(
-                "this change of the group of masters is impossible: with RUST_LOG=debug the leader logs why",
+                "this change of the group of masters is impossible: run the leader with RUST_LOG=debug to see why",
             ),
         },
         RaftError::APIError(ClientWriteError::PreconditionFailed(_)) => {

@@ -46,7 +46,7 @@ fn advise(error: Error) -> Error {
     if !matches!(error, Error::NotLoggedIn { .. }) {
         return error;
     }
-    let what = "the cluster has keys: add --invited, with what `gfs invite master` prints";
+    let what = "the cluster has keys: add --invited with the output of `gfs invite master`";
     Error::NotLoggedIn { what: what.to_owned() }
 }
 
@@ -113,7 +113,7 @@ pub(super) async fn find_masters(volume: &VolumeStart, environment: &Environment
             return Ok(found.masters);
         }
         let error = Error::unavailable(format!(
-            "the cluster has no volume {}: `gfs master create --volume {}` makes it",
+            "the cluster has no volume {}: `gfs master create --volume {}` creates it",
             volume.path,
             shell_quote(volume.path.as_str())
         ));

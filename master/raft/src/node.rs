@@ -247,7 +247,7 @@ impl Node {
     /// may have been applied: repeat the call with the same request id.
     #[gfs_proto::boxed]
     pub async fn propose(&self, proposal: Proposal) -> Result<(LogIndex, Result<Applied, Rejected>)> {
-        let busy = |_| Error::Busy { what: "the queue of commands".into() };
+        let busy = |_| Error::Busy { what: "the master's queue of metadata changes".into() };
         let _permit = self.inner.admission.try_acquire().map_err(busy)?;
         if proposal.command.grows_state() {
             self.check_room_to_grow()?;

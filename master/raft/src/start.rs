@@ -307,12 +307,12 @@ async fn start_raft(
         stop.clone(),
     ));
     let runner = TaskRunner::new(environment.clock.clone());
-let task = |name, purpose| runner.task(name, purpose, &stop);
-let checking = task("members", "corrects the list of masters");
-tokio::spawn(tasks::check_membership_regularly(members.clone(), checking));
-tokio::spawn(tasks::drop_compared_states(Arc::downgrade(&state), task("compared", "frees old states")));
+    let task = |name, purpose| runner.task(name, purpose, &stop);
+    let checking = task("members", "corrects the list of masters");
+    tokio::spawn(tasks::check_membership_regularly(members.clone(), checking));
+    tokio::spawn(tasks::drop_compared_states(Arc::downgrade(&state), task("compared", "frees old states")));
     let (log, max, job) = (log_shared.clone(), config.log_bytes_max, task("shorten", "shortens the log"));
-tokio::spawn(tasks::limit_log_size(raft.clone(), log, network.clone(), room.clone(), catch_up, max, job));
+    tokio::spawn(tasks::limit_log_size(raft.clone(), log, network.clone(), room.clone(), catch_up, max, job));
     tokio::spawn(disk_space::watch_own_disk(Arc::new(disk), task("room", "measures the free disk space")));
     let watch = DiskWatch {
         members: members.clone(),
@@ -326,7 +326,7 @@ tokio::spawn(tasks::limit_log_size(raft.clone(), log, network.clone(), room.clon
     tokio::spawn(stop.clone().run_until_cancelled_owned(succession.clone().watch_leader()));
     let leader_contact = Arc::new(LeaderContact::default());
     let driving = task("timers", "drives Raft's timers");
-tokio::spawn(drive_timers(raft.clone(), leader_contact.clone(), config.timers, driving));
+    tokio::spawn(drive_timers(raft.clone(), leader_contact.clone(), config.timers, driving));
     Ok(NodeInner {
         raft,
         cluster,

@@ -315,7 +315,7 @@ fn act_for(holder: &User, wanted: User) -> Result<User> {
         (_, UserKind::User) => Ok(wanted),
         // Guard gateway_as_admin: acting for an administrator gives all rights to files, none to the cluster.
         (_, UserKind::Admin | UserKind::Gateway) => Ok(User { kind: UserKind::Gateway, ..wanted }),
-        (_, UserKind::Host | UserKind::Monitor) => denied("that is a host or a monitor"),
-        (_, UserKind::Backup) => denied("that user only makes backups"),
+        (_, UserKind::Host | UserKind::Monitor) => denied("that user is a host or a monitor"),
+        (_, UserKind::Backup) => denied("that user may only make backups"),
     }
 }

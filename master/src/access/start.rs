@@ -47,7 +47,7 @@ impl Access {
                     master,
                     %error,
                     "another master has another CA: if this one has missed a CA rotation, save a new invitation \
-                     (`gfs invite master`) in the file of its flag --invited FILE"
+                     (`gfs invite master`) in the file that its --invited flag names"
                 );
             }
         }
@@ -69,8 +69,8 @@ impl Access {
 
     async fn enroll_again(&self, source: &InvitationSource, plain: &Environment) -> Result<()> {
         let invitation = source.load()?.filter(|invitation| is_of_another_ca(invitation, &self.gate));
-        let invitation =
-            invitation.ok_or_else(|| Error::bad_argument("this master has no new invitation"))?;
+        let invitation = invitation
+            .ok_or_else(|| Error::bad_argument("this master has no invitation for the cluster's new CA"))?;
         let root = own_volume(&self.node.view())?.map_or(self.node.cluster(), |own| own.root_cluster);
         let applicant = Applicant { cluster: root.to_string(), ..new_master(&[]) };
         access::enroll(&self.gate, plain, &applicant, Some(&invitation), &invitation.authorities).await

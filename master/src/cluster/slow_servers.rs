@@ -145,7 +145,7 @@ impl PaceTracker {
         let freezing = self.freezes.judge_period();
         for (server, freezes) in &freezing {
             if self.freezing.remove(server).is_none() {
-                tracing::warn!(%server, ?freezes, "chunkserver's process often stands still: writes avoid it");
+                tracing::warn!(%server, ?freezes, "chunkserver's process often stalls: writes avoid it");
             }
         }
         for server in std::mem::replace(&mut self.freezing, freezing).into_keys() {

@@ -207,8 +207,8 @@ impl Duties {
         }
         tokio::join!(
             ticking!("leases": "extends leases", LEASES_PERIOD, duties.handle_heartbeat_requests(reign).await),
-            ticking!("care": "resumes grants and replaces silent primaries", STALLED_PERIOD, duties.resume_grants_and_fix_primaries(reign)),
-            ticking!("compare": "compares replicas from older copies of disks",
+            ticking!("care": "finishes pending leases and replaces primaries that are down", STALLED_PERIOD, duties.resume_grants_and_fix_primaries(reign)),
+            ticking!("compare": "checks replicas on outdated disks",
                 STALLED_PERIOD,
                 start_grants_for_restored(
                     &parts.context,
@@ -226,7 +226,7 @@ impl Duties {
             duties.sweeper.sweep_on_request(node, reign),
             ticking!("self-check": "compares the states of the masters", SELF_CHECK_PERIOD, duties.rounds.compare_if_due(node, reign).await),
             ticking!("build": "continues large snapshots", BUILD_PERIOD, parts.snapshots.continue_large_snapshot(reign).await),
-            ticking!("expiry": "ends old sessions and empties old trash", EXPIRY_PERIOD, duties.expire_trash_sessions_and_plans().await),
+            ticking!("expiry": "expires old sessions and empties old trash", EXPIRY_PERIOD, duties.expire_trash_sessions_and_plans().await),
             ticking!("writes": "records what clients have written", WRITES_PERIOD, parts.lengths.record_reported_writes().await),
             ticking!("lengths": "records the final lengths of chunks", WRITES_PERIOD, {
                 parts.lengths.record_final_lengths_or_revoke(reign).await?;
@@ -241,7 +241,7 @@ impl Duties {
                 duties.machines.advance(&parts.context)
             }),
             ticking!("files": "applies changes of replication", FILES_PERIOD, duties.advance_file_updates().await),
-            ticking!("drafts": "gives up small files that were not finished", EXPIRY_PERIOD, parts.drafts.give_up_expired_drafts(reign).await),
+            ticking!("drafts": "discards unfinished uploads of small files", EXPIRY_PERIOD, parts.drafts.give_up_expired_drafts(reign).await),
             ticking!("abandoned": "removes abandoned uploads", ABANDONED_PERIOD, duties.abandoned.remove_next(parts, reign).await),
             ticking!("copies": "finishes copies of shared chunks", COPIES_PERIOD, {
                 parts.copies.detach_remaining_copies(reign)?;

@@ -27,7 +27,7 @@ pub(super) async fn stop_former_masters(context: &Context, node: &Node) -> Resul
         .filter(|(_, address)| members.iter().all(|member| member.address != *address));
     futures::future::join_all(former.map(|(id, address)| async move {
 if node.tell_replaced(*id, address).await.is_ok() {
-tracing::warn!(master = %id, address, "a master from before the restore answers: telling it to stop");
+tracing::warn!(master = %id, address, "a master from before the restore is still running: telling it to stop");
 }
 })).await;
     Ok(())

@@ -53,13 +53,13 @@ impl CallGate {
         let awaited = self.context.soft.with(|cluster, view, now| cluster.awaited_by_restore(view, now))?;
         let Some(first) = awaited.first().filter(|_| self.context.soft.servers_had_time_to_report()) else {
             return Ok(Error::Busy {
-                what: "the cluster, whose masters complete the restored files,".to_owned(),
+                what: "the masters are still recovering files after a restore, so the cluster".to_owned(),
             });
         };
         let named: Vec<String> = awaited.iter().take(NAMED_MAX).map(ToString::to_string).collect();
         let more = if awaited.len() > NAMED_MAX { " and others" } else { "" };
         let what = format!(
-            "{}{more} may have the latest chunks of restored files: start each, or give it up as in `gfs server forget {first}`. \
+            "{}{more} may have the latest chunks of restored files: start each, or remove it as in `gfs server forget {first}`. \
              Until then the cluster",
             named.join(", ")
         );

@@ -272,7 +272,7 @@ fn parse_request(request: Option<pb::RequestId>) -> Result<ClientRequest> {
     let parse =
         |request: pb::RequestId| ClientRequest { id: request.into(), first_unacked: request.first_unacked };
     let request = request.map(parse).filter(|request| request.id.client.raw() != 0);
-    request.ok_or_else(|| Error::bad_argument("a call that changes something needs a session's request id"))
+    request.ok_or_else(|| Error::bad_argument("a request to change metadata needs a session and request id"))
 }
 
 fn to_millis(time: Duration) -> u64 {

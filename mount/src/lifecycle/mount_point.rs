@@ -65,7 +65,7 @@ impl MountPoint {
         let added = add_entry.args(["--source", source, "--target"]).arg(&self.point).output();
         if !added.as_ref().is_ok_and(|output| output.status.success()) {
             let point = self.point.display();
-            tracing::warn!(%point, ?added, "umount won't wait for closed files: run sync on this directory before it");
+            tracing::warn!(%point, ?added, "umount won't wait until closed files are stored: run sync on this directory first");
         }
     }
 
@@ -94,7 +94,7 @@ pub(crate) fn prepare_mount_point(
                 *options = options.clone().read_only();
             }
             attach::detach(&resolved).map_err(failed)?;
-            tracing::warn!(point = %resolved.display(), "detached a mount whose process had ended");
+            tracing::warn!(point = %resolved.display(), "detached a mount whose process had exited");
         } else if options.replaces && mounted.may_be_gfs() {
             return Ok((resolved, Some(mounted)));
         } else if options.replaces || mounted.is_gfs() {

@@ -425,7 +425,7 @@ async fn keep_on_local_disk(tree: &Tree, saved: KernelResult<()>) -> Result<(), 
         match run_blocking(move || kept.write(&at)).await {
             Ok(kept) => {
                 let kept = kept.display();
-                tracing::error!(%file, %kept, "the cluster did not store changes of a file: the next mount of it does");
+                tracing::error!(%file, %kept, "the cluster did not store changes of a file: the next mount of this cluster will store them");
             }
             Err(error) => {
                 is_all_kept = false;

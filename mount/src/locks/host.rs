@@ -131,7 +131,7 @@ impl Locks {
         if reach == Reach::HostUntilUpgrade
             && state.old_cluster_until.replace(Instant::now() + OLD_CLUSTER_PAUSE).is_none()
         {
-            tracing::warn!("locks hold only on this host until all masters are upgraded");
+            tracing::warn!("locks apply only within this host until all masters are upgraded");
         }
         let file = state.files.entry(target).or_default();
         (file.reach, file.is_registered) = (reach, !file.host.is_empty());
@@ -265,7 +265,7 @@ impl Locks {
                     let file = self.tree.files.shared.names.path(target.file, self.tree.view.root);
                     tracing::warn!(
                         file,
-                        "another host has locked this file before the upgrade too: both go on"
+                        "another host has locked this file before the upgrade too: both keep their locks"
                     );
                     self.table.state.lock().files.entry(target).or_default().reach = Reach::Host;
                     return;

@@ -52,7 +52,7 @@ impl Locks {
         }
         tracing::warn!(
             held = holders.len(),
-            "this mount has lost its locks: it was silent while another host waited, or an administrator ended them"
+            "this mount has lost its locks: it did not respond while another host waited, or an administrator evicted it"
         );
         for (count, (id, pid, handle)) in holders.into_iter().enumerate() {
             if let Ok(handle) = self.tree.files.handle(handle) {

@@ -82,7 +82,7 @@ async fn store_directory(
             continue;
         };
         let Some(kept) = KeptChanges::parse(&content) else {
-            tracing::error!(path = %path.display(), "kept changes are damaged, or of a newer release: leaving them there");
+            tracing::error!(path = %path.display(), "unsaved changes of an earlier mount are damaged, or from a newer release: leaving them there");
             continue;
         };
         let file = &kept.about.path;
@@ -101,7 +101,7 @@ async fn store_directory(
                 tracing::warn!(%file, "stored changes that an earlier mount had kept")
             }
             Ok(RestoreOutcome::Beside(name)) => {
-                tracing::warn!(%file, %name, "a file was changed meanwhile: changes that an earlier mount had kept are beside it");
+                tracing::warn!(%file, %name, "a file was changed meanwhile: changes that an earlier mount had kept are in a conflict copy next to it");
             }
             Ok(RestoreOutcome::InDoubt(name)) => {
                 tracing::warn!(%file, %name, "an earlier mount's last append got no answer, and the file may have it: kept a copy");

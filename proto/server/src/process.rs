@@ -36,14 +36,14 @@ impl LogFilter {
             let (target, level) =
                 part.split_once('=').map_or((None, part), |(target, level)| (Some(target), level));
             if !LEVELS.contains(&level) {
-                return Err(format!("{level:?} is no level: write one of {}", LEVELS.join(", ")));
+                return Err(format!("{level:?} is not a log level: write one of {}", LEVELS.join(", ")));
             }
             match target {
                 None => directives.extend(TARGETS.map(|target| format!("{target}={level}"))),
                 Some(target) if is_own_target(target) => directives.push(part.to_owned()),
                 Some(target) => {
                     return Err(format!(
-                        "{target:?} is no part of gfs: write one of {}, or a module in it",
+                        "{target:?} is not a component of gfs: write one of {}, or a module in it",
                         TARGETS.join(", ")
                     ));
                 }
@@ -51,7 +51,7 @@ impl LogFilter {
         }
         let text = directives.join(",");
         if text.len() > FILTER_BYTES_MAX {
-            return Err(format!("a filter has at most {FILTER_BYTES_MAX} bytes"));
+            return Err(format!("a log filter can have at most {FILTER_BYTES_MAX} bytes"));
         }
         Ok(Self(text))
     }
@@ -118,8 +118,9 @@ pub async fn answer_question(
     if id != question.id {
         return Err(Error::unavailable(format!("expected server {} here, but found {id}", question.id)));
     }
-    let control =
-        CONTROL.get().ok_or_else(|| Error::bad_argument("this server runs inside another program"))?;
+    let control = CONTROL
+        .get()
+        .ok_or_else(|| Error::bad_argument("this embedded server has no diagnostic controls"))?;
     if let Some(change) = &question.log {
         let (filter, duration) = parse_log_change(change)?;
         control.change_log(filter, duration)?;
@@ -133,7 +134,7 @@ pub async fn answer_question(
         });
         report.not_ready = match tokio::time::timeout(MEASURE_TIMEOUT, measured).await {
             Ok(Ok(why)) => why.unwrap_or_default(),
-            Ok(Err(_)) | Err(_) => "it could not measure its state in time".to_owned(),
+            Ok(Err(_)) | Err(_) => "it could not check its own health in time".to_owned(),
         };
         report.metrics = render_metrics();
         report.metrics.truncate(report.metrics.floor_char_boundary(METRICS_BYTES_MAX));
@@ -148,7 +149,7 @@ pub fn parse_log_change(change: &pb::LogChange) -> Result<(Option<LogFilter>, Du
     }
     if duration.is_zero() || duration > LOG_CHANGE_MAX {
         return Err(Error::bad_argument(
-            "a changed log filter lasts longer than no time, and at most 24 hours",
+            "the duration of a log filter must be more than 0 and at most 24 hours",
         ));
     }
     Ok((Some(LogFilter::parse(&change.filter).map_err(Error::bad_argument)?), duration))

@@ -415,7 +415,7 @@ impl KnownMasters {
             return Ok(());
         }
         if !is_address(address) {
-            return Err(Error::bad_argument(format!("{address:?} is no host:port")));
+            return Err(Error::bad_argument(format!("{address:?} is not of the form host:port")));
         }
         if self.masters.len() >= MASTERS_MAX {
             self.make_room()?;

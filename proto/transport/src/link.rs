@@ -213,7 +213,7 @@ impl Links {
     ) -> Result<(Call, Duration)> {
         let length: usize = payload.iter().map(Bytes::len).sum();
         if length != frame.head.payload_length() as usize {
-            return Err(Error::bad_argument("the payload's length differs from the frame's"));
+            return Err(Error::bad_argument("the payload's length differs from the frame header's"));
         }
         self.enqueue(peer, frame, || Body::Whole(payload.clone())).await
     }
@@ -255,7 +255,7 @@ impl Links {
         };
         let sent = tokio::time::timeout(timeout, sent).await;
         let call = sent.map_err(|_| match is_linked {
-            true => Error::Busy { what: format!("the link to {peer}") },
+            true => Error::Busy { what: format!("the connection to {peer}") },
             false => Error::unavailable(format!("can't connect to {peer}")),
         })??;
         Ok((call, timeout.saturating_sub(self.shared.environment.clock.moment().since(started))))
@@ -326,7 +326,7 @@ impl Links {
         let identity = *self.shared.identity.lock();
         let greeting = Link::connect(&self.shared.environment, peer, identity, self.route_to(peer));
         let link = tokio::time::timeout(GREETING_TIMEOUT, greeting).await.map_err(|_| {
-            Error::unavailable(format!("{peer} does not answer the greeting: is this a gfs chunkserver?"))
+            Error::unavailable(format!("{peer} does not answer the handshake: is this a gfs chunkserver?"))
         })??;
         pool.links.lock().push(link.clone());
         tracing::debug!(target: LOG_TARGET, %peer, "connected to a chunkserver");

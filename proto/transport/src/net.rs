@@ -198,7 +198,7 @@ struct EndSignal(Option<Pin<Box<WaitForCancellationFutureOwned>>>);
 impl EndSignal {
     fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.0.as_mut().is_some_and(|signal| signal.as_mut().poll(cx).is_ready()) {
-            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the rules of access have changed"));
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the access settings have changed"));
         }
         Ok(())
     }
@@ -567,7 +567,7 @@ fn channel_with_pings(
     pings: Pings,
 ) -> gfs_types::Result<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|_| gfs_types::Error::bad_argument(format!("{address:?} is no host:port")))?
+        .map_err(|_| gfs_types::Error::bad_argument(format!("{address:?} is not of the form host:port")))?
         .timeout(request_timeout)
         .http2_keep_alive_interval(pings.after)
         .keep_alive_timeout(pings.timeout)

@@ -121,7 +121,7 @@ pub enum Error {
     },
     /// Nothing is deleted for good, because the masters' states differ or an operator has said so.
     #[error(
-        "deletions are stopped in this cluster: `gfs cluster status` says why, and how an administrator lets them go on"
+        "deletions are stopped in this cluster: `gfs cluster status` says why, and how an administrator resumes them"
     )]
     DeletionsStopped {},
     /// Source and target belong to different groups of masters. Only clients make this error.
@@ -143,7 +143,7 @@ pub enum Error {
     },
     /// Another group of masters has the entry. Nothing was done: the SDK asks that group.
     #[error(
-        "{} belongs to a volume, or lies outside of this one: use a program of release 0.6 or later, and in Rust `Gfs`",
+        "{} belongs to a volume, or lies outside of this one: use a program of release 0.6 or later (in Rust, the type `Gfs`)",
         if path.is_empty() { asked_base.to_string() } else { path.clone() }
     )]
     Elsewhere {
@@ -154,7 +154,7 @@ pub enum Error {
         path: String,
     },
     /// The call concerns volumes that its sender does not know. Nothing was done: the SDK fetches their list.
-    #[error("this concerns the volumes of the cluster, too: use a program of release 0.6 or later")]
+    #[error("this request also affects the cluster's volumes: use a program of release 0.6 or later")]
     HasVolumes {},
     /// This master serves only a volume, and the call is for the root group.
     #[error("this master serves only the volume {volume}: use the masters {}", root_masters.join(","))]
@@ -206,7 +206,7 @@ pub enum Error {
         here: ChunkVersion,
     },
     /// A command to a chunkserver was sent by a leader that has been replaced.
-    #[error("order of an old leader: its term is {term}, the newest one seen is {seen}")]
+    #[error("refused a request of a former leader: its Raft term is {term}, but the newest is {seen}")]
     StaleTerm {
         /// The term of the order.
         term: Term,
@@ -222,11 +222,11 @@ pub enum Error {
     },
     /// The chunkserver does not accept the chunk access token for this chunk, or none was shown. Nothing was done: look the
     /// chunk up again for a new one.
-    #[error("{handle}: the chunkserver wants a new chunk access token")]
+    #[error("{handle}: the chunkserver refused the chunk access token: get a new one from the masters")]
     PassRefused { handle: ChunkHandle },
     /// This replica may not serve reads now: no leader has confirmed it recently, or it is partial or damaged. Try
     /// another replica.
-    #[error("{handle}: this replica is {}", if *damaged { "damaged" } else { "not validated for reading" })]
+    #[error("{handle}: this replica is {}", if *damaged { "damaged" } else { "not confirmed as up to date, so it can't be read" })]
     NotValidated {
         handle: ChunkHandle,
         /// Whether damage was found in the replica. If false, this field is not sent, because older peers
@@ -251,10 +251,10 @@ pub enum Error {
         cause: String,
     },
     /// The chunk takes no more appends: append to the file's next chunk.
-    #[error("{handle}: sealed, go to the next chunk")]
+    #[error("{handle}: the chunk is sealed: append to the file's next chunk")]
     Sealed { handle: ChunkHandle },
     /// The pushed data is no longer in the buffer: push it again.
-    #[error("data {data} is not in the buffer: push it again")]
+    #[error("data {data} is no longer in the chunkserver's buffer: send it again")]
     DataUnknown { data: DataId },
 
     // ---- wait, then repeat the call ----
@@ -272,11 +272,11 @@ pub enum Error {
     #[error("{handle}: only {readable} of its shards can be read, and {needed} are needed")]
     TooFewShards { handle: ChunkHandle, readable: u32, needed: u32 },
     /// A replica of the chunk failed a mutation. The master is making a new grant without it.
-    #[error("{server} failed as a replica of {handle}")]
+    #[error("{server} failed to write its replica of {handle}")]
     MemberFailed { handle: ChunkHandle, server: ServerId },
     /// The primary reaches no other replica of the chunk, so the primary itself may be cut off. The master is
     /// making a new grant.
-    #[error("{handle}: its primary reaches no other replica")]
+    #[error("{handle}: its primary can't reach any other replica")]
     CutOff { handle: ChunkHandle },
     /// The master is granting a new lease of the chunk.
     #[error("{handle}: a new lease is being granted")]
@@ -291,7 +291,7 @@ pub enum Error {
     #[error("the file is being truncated, and {chunks_left} chunks are left to remove: try again later")]
     TruncationRuns { chunks_left: u32 },
     /// A snapshot of this tree is being made. Until it is finished, the names in the tree can't change.
-    #[error("a snapshot of {tree} is being made, {copied} names and chunks are copied: try again later")]
+    #[error("a snapshot of {tree} is being made, {copied} entries and chunks copied so far: try again later")]
     SnapshotRuns {
         tree: String,
         /// Number of names and chunks copied so far. A caller may wait for as long as this number grows.
@@ -359,6 +359,11 @@ impl Error {
 
     pub fn overloaded(retry_after: Duration) -> Self {
         Self::Overloaded { retry_after_ms: u64::try_from(retry_after.as_millis()).unwrap_or(u64::MAX) }
+    }
+
+    /// The refusal to restore a version of `path` to another path.
+    pub fn version_at_other_path(path: &str) -> Self {
+        Self::bad_argument(format!("{path}: a version can only be restored to its own path"))
     }
 
     /// The pause that the server has asked for before the next attempt.

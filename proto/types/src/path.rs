@@ -21,7 +21,7 @@ pub const EXPIRING_PREFIX: &str = ".gfs-put-7e3900";
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum PathError {
     /// The path does not start with `/`.
-    #[error("a path starts with '/'")]
+    #[error("a path must start with '/'")]
     NotAbsolute,
     /// A name is empty, as in `/a//b` or `/a/`.
     #[error("a name is empty")]
@@ -39,7 +39,7 @@ pub enum PathError {
     #[error("the path is longer than {PATH_BYTES_MAX} bytes")]
     PathTooLong,
     /// The path has more than [`PATH_DEPTH_MAX`] names.
-    #[error("the path is deeper than {PATH_DEPTH_MAX} names")]
+    #[error("the path has more than {PATH_DEPTH_MAX} components")]
     TooDeep,
     /// The operation needs an entry with a name, which the root does not have.
     #[error("the root directory can't be used here")]

@@ -103,7 +103,7 @@ impl FromStr for VersionId {
             }
         };
         parsed.ok_or_else(|| {
-            Error::bad_argument(format!("{text:?} is no id of a version: `gfs ls --versions` lists them"))
+            Error::bad_argument(format!("{text:?} is not a version id: `gfs ls --versions` lists them"))
         })
     }
 }
@@ -242,7 +242,7 @@ impl VersionRule {
                 "a directory with versions can't be inside another one: `gfs set PATH` shows which one has them"
             }
             Self::Border => {
-                "versions can't cover the root or the border of a volume: give them to a directory below it"
+                "versions can't be turned on for the root or across a volume boundary: choose a directory below it"
             }
             Self::HasVersions => {
                 "it has old versions: set versions=suspended, or turn them off when `gfs ls --versions` shows no old one"
@@ -254,21 +254,21 @@ impl VersionRule {
                 "a directory above it has versions: remove it as usual, or with `gfs rm --all-versions`"
             }
             Self::Private => {
-                "this version comes from a more private directory: close the new one with `gfs chmod`, or use `gfs cat --id`"
+                "this version comes from a more private directory: restrict the new one with `gfs chmod`, or use `gfs cat --id`"
             }
             Self::NoLock => {
-                "no directory above it has an object lock: an administrator gives an empty one `gfs set DIRECTORY lock=on`"
+                "no directory above it has an object lock: an administrator can lock an empty directory with `gfs set DIRECTORY lock=on`"
             }
             Self::LockNeedsEmpty => {
                 "only a directory without files and versions can be locked: make a new one"
             }
-            Self::LockNeedsVersions => "it has an object lock, so its versions stay on",
+            Self::LockNeedsVersions => "it has an object lock, so its versions must stay on",
             Self::TooLong => {
                 return format!(
                     "a compliance retention must end by {until}: an administrator can raise the directory's longest-retention"
                 );
             }
-            Self::InThePast => "the retention would be over already: choose a date in the future",
+            Self::InThePast => "the retention date is in the past: choose a date in the future",
             Self::Compliance => {
                 return format!(
                     "nobody can remove this version or shorten its compliance retention until {until}"
@@ -279,23 +279,23 @@ impl VersionRule {
                     "this version is retained until {until}: an administrator can override that with --bypass-governance"
                 );
             }
-            Self::LegalHold => "this version has a legal hold: `gfs retain --legal-hold off` ends it",
+            Self::LegalHold => "this version has a legal hold: `gfs retain --legal-hold off` removes it",
             Self::Immutable => {
                 "a file in a locked directory can't be changed, moved or linked: copy it with `gfs get`, and store a new \
                  version with `gfs put`"
             }
-            Self::OnlyUploads => "a locked directory takes only whole files: store it with `gfs put`",
+            Self::OnlyUploads => "a locked directory accepts only whole files: store the file with `gfs put`",
             Self::HoldsLock => {
-                "an object lock keeps this directory in its place: copy it with `gfs get -r`, or empty the locked \
+                "an object lock prevents moving or removing this directory: copy it with `gfs get -r`, or empty the locked \
                  directory with `gfs rm -r --all-versions` when its retentions are over"
             }
             Self::LockedOrphans => {
-                "orphans may be all that is left of locked files: add --even-locked to delete them nevertheless"
+                "orphaned chunks may be all that is left of locked files: add --even-locked to delete them anyway"
             }
             Self::LinkToOldVersion => {
                 "this was a hard link to a file that is an old version of another path now: `gfs ls --versions` finds its id, and `gfs undelete --id` restores it; then repeat this"
             }
-            Self::NotANewFile => "only a new file takes its retention in this call: use `gfs retain`",
+            Self::NotANewFile => "this call sets the retention only of a new file: use `gfs retain`",
         };
         text.to_owned()
     }

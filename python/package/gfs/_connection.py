@@ -747,7 +747,7 @@ def default_masters(token: str | None, token_file: Path | None) -> str:
         _native.masters_of_token(token, absolute_path(token_file))
     )
     if not masters:
-        raise InvalidInputError("no master is named: give its host:port, or set GFS_MASTERS")
+        raise InvalidInputError("no master address is configured: pass its host:port, or set GFS_MASTERS")
     return masters
 
 

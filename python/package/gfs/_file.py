@@ -209,9 +209,9 @@ class File(_BinaryFile):
             elif whence == os.SEEK_END:
                 offset += self._waiting_file().size()
             elif whence != os.SEEK_SET:
-                raise InvalidInputError(f"whence is 0, 1 or 2, not {whence}", self.name)
+                raise InvalidInputError(f"whence must be 0, 1 or 2, not {whence}", self.name)
             if not 0 <= offset <= sys.maxsize:
-                raise InvalidInputError(f"{self.name}: {offset} is no position in a file", self.name)
+                raise InvalidInputError(f"{self.name}: {offset} is not a valid file position", self.name)
             self._file.seek(offset)
             return offset
 
@@ -312,7 +312,7 @@ class File(_BinaryFile):
             The error of an earlier `write` that has failed or was interrupted.
         """
         if not self._is_new:
-            raise io.UnsupportedOperation(f"{self.name} has its name already: close it")
+            raise io.UnsupportedOperation(f"{self.name} is already stored under its name: just close it")
         if self._process != os.getpid():
             self._reopen_after_fork()
         with self._lock:

@@ -35,7 +35,7 @@ def taken(options: dict[str, Any], known: frozenset[str]) -> dict[str, Any]:
 
 def is_create(mode: str) -> bool:
     if mode not in ("create", "overwrite"):
-        raise InvalidInputError(f"mode is 'create' or 'overwrite', not {mode!r}")
+        raise InvalidInputError(f"mode must be 'create' or 'overwrite', not {mode!r}")
     return mode == "create"
 
 

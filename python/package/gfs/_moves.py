@@ -68,7 +68,7 @@ class Moves:
         distinct = list(dict.fromkeys(self._renames))
         for target, count in Counter(move.target for move in distinct).items():
             if count > 1:
-                raise InvalidInputError(f"{count} entries would move to {target}: give each a name", target)
+                raise InvalidInputError(f"{count} entries would move to {target}: use unique targets", target)
         renames = [move for move in distinct if move.source != move.target]
         sources = {move.source for move in renames}
         for source, target in renames:

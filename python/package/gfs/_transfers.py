@@ -70,7 +70,7 @@ def write_all(sink: Sink, piece: bytes) -> None:
     written = sink.write(piece)
     while isinstance(sink, io.RawIOBase) and written != len(piece):
         if not isinstance(written, int):
-            raise BlockingIOError(errno.EAGAIN, "the target takes no more bytes: give a blocking one")
+            raise BlockingIOError(errno.EAGAIN, "writing to the target would block: pass a blocking file")
         piece = piece[written:]
         written = sink.write(piece)
 

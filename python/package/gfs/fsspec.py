@@ -379,7 +379,7 @@ class GfsFileSystem(Lookups):  # type: ignore[metaclass]
     ) -> FsspecFile:
         if not autocommit and ("a" in mode or ("r" in mode and "+" in mode)):
             raise InvalidInputError(
-                f"mode {mode!r} writes in place, which can't be undone: use no transaction"
+                f"mode {mode!r} writes in place, which can't be undone: don't use it in a transaction"
             )
         options = taken(kwargs, STORE_OPTIONS) if "r" in mode else self._store_options(kwargs)
         file = self.gfs._open_as(FsspecFile, self._path(path), mode, parents="r" not in mode, **options)

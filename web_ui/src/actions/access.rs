@@ -54,7 +54,7 @@ pub(super) async fn create_key(context: &Context<'_>, fields: &Fields) -> Result
             label.field { span { (label) } textarea name=(right) rows="2" spellcheck="false" autocapitalize="off" { (fields.text(right)) } small { "One path on each line, such as " (name(&example)) } }
         }
         @if !users.is_empty() { (choice("Acts for", "user", fields.text("user"), &options)) }
-        (expiry_input(fields, if users.is_empty() { "Empty for never." } else { "If empty, a user's key ends with its user, and other keys never." }))
+        (expiry_input(fields, if users.is_empty() { "Empty for never." } else { "If empty, a user's key expires with its user, and other keys never expire." }))
     };
     let follows_user = fields.has("user") && fields.text("expires").trim().is_empty();
     let command = with_expiry(command.option("--user", fields.text("user")), fields);
@@ -80,7 +80,7 @@ fn renewal(title: &'static str, command: CommandLine, subject: &str, fields: &Fi
 
 pub(super) fn renew_key(fields: &Fields) -> Result<Plan, Failure> {
     let id: String = fields.required("key-id")?;
-    let more = if fields.has("user") { "Type with-user to let it end with its user." } else { "" };
+    let more = if fields.has("user") { "Type with-user to let it expire with its user." } else { "" };
     let plan = renewal("Renew this key", CommandLine::new("key renew"), &id, fields, more);
     Ok(plan.keeping(fields, &["key-id", "user"]))
 }
@@ -164,7 +164,7 @@ async fn other_user(
     let seen = format!("{} {} {} {:?} {}", found.kind.name(), found.uid, found.gid, found.groups, found.root);
     let seen = found.directory.map_or(seen.clone(), |path| format!("{seen} {path}"));
     if fields.has("asked") && fields.text("seen") != seen {
-        return Err(Failure::new(format!("{user} has got other rights meanwhile. Look at the users again.")));
+        return Err(Failure::new(format!("{user} was given other rights meanwhile. Reload the page.")));
     }
     Ok((user, ("seen", seen)))
 }
@@ -172,7 +172,7 @@ async fn other_user(
 pub(super) async fn new_token(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let (user, seen) = other_user(context, fields).await?;
     let body = html! {
-        p { "The present token of " strong { (name(&user)) } " ends at once, wherever it is used. So do the user's share links." }
+        p { "The present token of " strong { (name(&user)) } " is revoked at once, wherever it is used. So are the user's share links." }
         (expiry_input(fields, "Empty keeps the present date."))
     };
     let command = with_expiry(CommandLine::new("user add").operand(&user).flag_if(true, "--replace"), fields);
@@ -191,7 +191,7 @@ pub(super) async fn disable_user(context: &Context<'_>, fields: &Fields) -> Resu
     let (user, seen) = other_user(context, fields).await?;
     let body = html! {
         p { "The token and the keys of " strong { (name(&user)) } " are refused until you enable the user again. The files stay." }
-        p.muted { "The user's sessions and share links end for good." }
+        p.muted { "The user's sessions and share links are revoked permanently." }
     };
     let command = CommandLine::new("user disable").operand(&user);
     let plan = Plan::new("Disable this user?", "Disable", command, format!("Disabled {user}."));
@@ -208,7 +208,7 @@ pub(super) async fn enable_user(context: &Context<'_>, fields: &Fields) -> Resul
 
 pub(super) async fn remove_user(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let (user, seen) = other_user(context, fields).await?;
-    let body = html! { p { "The token, the keys and the share links of " strong { (name(&user)) } " end. The files stay." } };
+    let body = html! { p { "The token, the keys and the share links of " strong { (name(&user)) } " are revoked. The files stay." } };
     let plan = Plan::new(
         "Remove this user?",
         "Remove",

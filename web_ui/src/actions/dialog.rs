@@ -62,7 +62,7 @@ pub(crate) fn refusal(failure: &Failure) -> Markup {
 
 pub(crate) fn unknown_outcome(failure: &Failure) -> Markup {
     let body = html! {
-        p { "The cluster has not confirmed the change. The web UI does not repeat it: look whether it was made before you try again." }
+        p { "The cluster has not confirmed the change. The web UI does not repeat it: check whether it was made before you try again." }
         div.failure { (parts::note(Color::Yellow, &format!("It may have happened: {}", failure.text))) }
     };
     message("The outcome is unknown", body)

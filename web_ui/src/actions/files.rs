@@ -22,7 +22,7 @@ use crate::shell::{CommandLine, Expected, Failure};
 /// A directory with more entries than this is compared by its totals alone: each key that is typed repeats the search.
 const COMPARED_ENTRIES_MAX: usize = 2000;
 
-const PRIVATE_BUCKET: &str = "A new bucket is closed to other users. Permissions, in its details, opens it.";
+const PRIVATE_BUCKET: &str = "A new bucket is private. To share it, choose Permissions in its details.";
 
 /// The path and the entry that an action is about. Fails if it is not the entry that the screen has shown.
 pub(super) async fn shown_entry<'a>(
@@ -33,7 +33,7 @@ pub(super) async fn shown_entry<'a>(
     let id = EntryId::from_raw(fields.required("id")?);
     match context.find(path).await? {
         Some(entry) if entry.id == id => Ok((path, entry)),
-        Some(_) => Err(Failure::new(format!("{path} was replaced meanwhile. Look at it again."))),
+        Some(_) => Err(Failure::new(format!("{path} was replaced meanwhile. Reload the page."))),
         None => Err(Failure::new(format!("{path} was moved or deleted meanwhile."))),
     }
 }
@@ -93,7 +93,7 @@ pub(super) async fn upload(context: &Context<'_>, fields: &Fields) -> Result<Pla
         .keeping(fields, &["path", "parents"]);
     match existing {
         Some(entry) if !entry.is_file() => {
-            return Err(Failure::new(format!("{path} exists, and is no file.")));
+            return Err(Failure::new(format!("{path} exists, and is not a file.")));
         }
         Some(entry) if seen == Some(entry.version()) => {
             let (fate, typed) = fate(context, path, &entry).await;
@@ -188,7 +188,7 @@ pub(super) async fn delete(context: &Context<'_>, fields: &Fields) -> Result<Pla
     let seen = fingerprint(context, &entry, below).await?.to_string();
     if fields.has("asked") && fields.text("seen") != seen {
         return Err(Failure::new(format!(
-            "{path} has changed meanwhile. Look at it again. If it keeps changing, delete it with `gfs rm`."
+            "{path} has changed meanwhile. Reload the page. If it keeps changing, delete it with `gfs rm`."
         )));
     }
     let what = html! {
@@ -292,7 +292,7 @@ async fn removal(
 pub(super) async fn create_bucket(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let typed = fields.text("name").trim();
     let lack = (!context.shell.is_bucket_name(typed)).then(|| "Type a name that S3 allows.".to_owned());
-    let body = html! { (input("Name", "name", typed, "3 to 63 small letters, digits, dots and dashes.")) p.muted { (PRIVATE_BUCKET) } };
+    let body = html! { (input("Name", "name", typed, "3 to 63 lower-case letters, digits, dots and hyphens.")) p.muted { (PRIVATE_BUCKET) } };
     let command = command_for_directory(context, context.buckets, &join_path(context.buckets, typed)).await?;
     Ok(Plan { body, lack, ..Plan::new("New bucket", "Create", command, format!("Made the bucket {typed}.")) })
 }

@@ -36,8 +36,8 @@ pub(super) async fn end_holder(context: &Context<'_>, fields: &Fields) -> Result
         }
     };
     let command = CommandLine::new("locks").option("--end", &session.to_string());
-    let done = format!("Ended {holder}. Its locks pass on in a few seconds.");
-    let plan = Plan::new("End this holder?", "End the holder", command, done);
+    let done = format!("Evicted {holder}. Its locks are released in a few seconds.");
+    let plan = Plan::new("Evict this holder?", "Evict the holder", command, done);
     Ok(Plan { body, is_destructive: true, typed: Some(session.to_string()), ..plan }
         .keeping(fields, &["session"]))
 }

@@ -20,7 +20,7 @@ pub(super) async fn tag(context: &Context<'_>, fields: &Fields) -> Result<Plan, 
     let seen = format!("{}\n{shown}", stored.content_type);
     if fields.has("asked") && fields.text("seen") != seen {
         return Err(Failure::new(format!(
-            "The tags or the type of {path} have changed meanwhile. Look at them again."
+            "The tags or the type of {path} have changed meanwhile. Reload the page."
         )));
     }
     let (text, content_type) =

@@ -137,7 +137,7 @@ pub(super) async fn private_buckets(context: &Context<'_>, fields: &Fields) -> R
         CommandLine::new("set").operand(path).operand(if is_on { "private=on" } else { "private=off" });
     let command = command.expecting(Some(Expected::Id(context.fs.attributes(path).await?.id)));
     let (title, verb, effect) = match is_on {
-        true => ("Make new buckets private?", "Turn on", "is closed to other users"),
+        true => ("Make new buckets private?", "Turn on", "is hidden from other users"),
         false => ("Stop making new buckets private?", "Turn off", "can usually be read by all users"),
     };
     let body = html! {

@@ -83,7 +83,7 @@ pub(super) fn cancel_drain(fields: &Fields) -> Result<Plan, Failure> {
 pub(super) async fn maintenance(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let (server, time) = (server_of(fields)?, fields.find("time").unwrap_or("30min").trim());
     let body = html! {
-        p { "Meanwhile " strong { (server.to_string()) } " may be silent without its replicas being replaced." }
+        p { "Meanwhile " strong { (server.to_string()) } " may be down without its replicas being replaced." }
         (stop_check(context, fields, server).await)
         (input("For how long", "time", time, "Such as 30min or 2h; at most 30d."))
     };
@@ -99,7 +99,7 @@ pub(super) async fn maintenance(context: &Context<'_>, fields: &Fields) -> Resul
 
 pub(super) fn end_maintenance(fields: &Fields) -> Result<Plan, Failure> {
     let server = server_of(fields)?;
-    let body = html! { p { "If " strong { (server.to_string()) } " is silent, its replicas are replaced from now on." } };
+    let body = html! { p { "If " strong { (server.to_string()) } " is down, its replicas are replaced from now on." } };
     let command = CommandLine::new("server maintenance").operand(server.to_string()).flag_if(true, "--end");
     Ok(Plan {
         body,

@@ -40,9 +40,9 @@ const SETTINGS: [Setting; 10] = [
 fn warning(name: &str, value: &str) -> Option<&'static str> {
     match (name, value) {
         ("public", "read") => Some("Anybody who reaches a gateway can then read the objects, without a key."),
-        ("code", "none") => Some("Coded chunks turn back into replicas, which take more space."),
+        ("code", "none") => Some("Coded chunks are converted to replicas, which take more space."),
         ("expire", "" | "off") => None,
-        ("expire", _) => Some("Objects that are older already are deleted within a minute."),
+        ("expire", _) => Some("Objects that are already older than this are deleted within a minute."),
         _ => None,
     }
 }

@@ -51,7 +51,7 @@ pub(super) async fn share(context: &Context<'_>, fields: &Fields) -> Result<Plan
             p { "Anybody with the link can download " strong { (name(path)) } " without a login." }
             (choice("Expires after", "seconds", &seconds.to_string(), &LIFETIMES))
             p.muted {
-                "The link ends for good if it is revoked, or if the file is changed, renamed or deleted"
+                "The link stops working permanently if it is revoked, or if the file is changed, renamed or deleted"
                 @if !context.viewer.is_root_key() { ", or if you get a new token or are disabled" }
                 ". It is paused while you can't read the file, or while its bucket blocks public access."
             }
@@ -82,8 +82,8 @@ fn token_note(expires: SystemTime, lifetime: Duration, now_ms: u64) -> Markup {
 pub(super) async fn ending_links(context: &Context<'_>, path: &str) -> Markup {
     let text = match context.viewer.known_links(context.fs, path).await.len() {
         0 => return html! {},
-        1 => "1 share link ends for good.".to_owned(),
-        count => format!("{} end for good.", count_of(count as u64, "share link")),
+        1 => "1 share link is revoked permanently.".to_owned(),
+        count => format!("{} are revoked permanently.", count_of(count as u64, "share link")),
     };
     parts::note(Color::Yellow, &text)
 }
@@ -91,7 +91,7 @@ pub(super) async fn ending_links(context: &Context<'_>, path: &str) -> Markup {
 pub(super) fn revoke(fields: &Fields) -> Result<Plan, Failure> {
     let (path, id): (_, String) = (fields.text("file"), fields.required("link")?);
     let body = html! {
-        p { "The link " code { (name(&id)) } " to " strong { (name(path)) } " ends for good, and its downloads are cut. The file stays." }
+        p { "The link " code { (name(&id)) } " to " strong { (name(path)) } " is revoked permanently, and its downloads are aborted. The file stays." }
     };
     let command = CommandLine::new("share revoke").operand(&id);
     let plan = Plan::new("Revoke this link?", "Revoke", command, format!("Revoked the link {id}."));

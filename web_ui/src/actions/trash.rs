@@ -70,7 +70,7 @@ async fn check_not_deleted_again(context: &Context<'_>, ids: &[u64], newest_ms: 
         if ids.contains(&trashed.entry.id.raw()) && trashed.deleted.raw() > newest_ms {
             let path = trashed.path;
             return Err(Failure::new(format!(
-                "{path} was restored and deleted again meanwhile. Look at it again."
+                "{path} was restored and deleted again meanwhile. Reload the page."
             )));
         }
     }

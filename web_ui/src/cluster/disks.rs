@@ -73,7 +73,7 @@ fn gaps(servers: &[ServerDisks]) -> Markup {
         html! { @if !names.is_empty() { (parts::note(Color::Grey, &format!("{text}: {}.", names.join(", ")))) } }
     };
     html! {
-        (note("The disks of these silent servers are unknown", |server| !server.alive && server.disks.is_empty()))
+        (note("These servers are down, so their disks are unknown", |server| !server.alive && server.disks.is_empty()))
         (note("To see errors, latency and scrubs, upgrade the masters and these servers", |server| server.alive && !server.reports_health()))
     }
 }
@@ -189,9 +189,9 @@ impl Row<'_> {
     fn note(&self) -> Markup {
         let left = count_of(self.disk.chunks, "chunk");
         let text = match self.disk.state() {
-            _ if !self.server.alive => "Its server is silent. These are the last known numbers.".to_owned(),
+            _ if !self.server.alive => "Its server is down. These are the last known numbers.".to_owned(),
             DiskState::Failed | DiskState::Hanging => self.disk.failure.clone().unwrap_or_default(),
-            DiskState::Failing => format!("It has had too many errors, and is emptied: {left} left."),
+            DiskState::Failing => format!("It has had too many errors, and is being emptied: {left} left."),
             DiskState::Draining => format!("Draining: {left} left."),
             DiskState::Drained => "Drained: safe to remove.".to_owned(),
             _ => String::new(),

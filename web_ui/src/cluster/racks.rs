@@ -68,7 +68,7 @@ fn rack_row(rack: &str, servers: &[&ChunkserverOverview], is_labelled: bool) -> 
         div.rack {
             p {
                 strong { @if rack.is_empty() { "No rack" } @else { (name(rack)) } }
-                small { @if silent > 0 { (silent) " of " (servers.len()) " silent" } @else { (count_of(servers.len() as u64, "server")) } }
+                small { @if silent > 0 { (silent) " of " (servers.len()) " down" } @else { (count_of(servers.len() as u64, "server")) } }
             }
             div.squares { @for server in servers { (square(server, is_labelled)) } }
         }

@@ -18,8 +18,8 @@ pub(super) fn used_bytes(server: &ChunkserverOverview) -> u64 {
 pub(super) fn server_state(server: &ChunkserverOverview) -> String {
     match (server.silent_ms, server.chunks_left) {
         (_, Some(0)) if server.draining => "drained".to_owned(),
-        _ if !server.alive && server.maintenance_ms.is_some() => "away for maintenance".to_owned(),
-        (Some(ms), _) if !server.alive => format!("silent for {}", rough(ms)),
+        _ if !server.alive && server.maintenance_ms.is_some() => "down for maintenance".to_owned(),
+        (Some(ms), _) if !server.alive => format!("down for {}", rough(ms)),
         _ if !server.alive => "not heard from".to_owned(),
         _ if server.failed_disks > 0 => format!("{} failed", count_of(server.failed_disks.into(), "disk")),
         _ if server.draining => "draining".to_owned(),
@@ -32,7 +32,7 @@ pub(super) fn server_state(server: &ChunkserverOverview) -> String {
 pub(super) fn master_state(master: &MasterOverview) -> String {
     match (master.lag, master.silent_ms) {
         _ if master.color() == Color::Green || master.role == "leader" => master.color().word().to_owned(),
-        (None, Some(ms)) => format!("silent for {}", rough(ms)),
+        (None, Some(ms)) => format!("down for {}", rough(ms)),
         (None, None) => "not heard from".to_owned(),
         (Some(0), _) => master.color().word().to_owned(),
         (Some(lag), _) => format!("{} behind", show_count(lag)),

@@ -109,8 +109,8 @@ fn spare(overview: &ClusterOverview) -> Markup {
         .map(|(masters, servers)| masters.min(servers));
     let value = least.map(|least| format!("{least} {}", if least == 1 { "server" } else { "servers" }));
     let facts = html! { (fact("Masters", show(overview.spare_masters))) (fact("Chunkservers", show(overview.spare_chunkservers))) };
-    let caption = if least == Some(0) { "the next failure may do harm" } else { "whichever, without harm" };
-    tile("May fail next", value, html! { p.caption { (caption) } }, facts)
+    let caption = if least == Some(0) { "the next failure may do harm" } else { "can be lost without harm" };
+    tile("Fault tolerance", value, html! { p.caption { (caption) } }, facts)
 }
 
 #[cfg(test)]

@@ -74,7 +74,7 @@ fn state(volume: &VolumeOverview, overview: &ClusterOverview) -> String {
         _ if !volume.leader.is_empty() || is_unmeasured => volume.color().word().to_owned(),
         ("new", _) => "not started".to_owned(),
         ("leaving", _) => "given up".to_owned(),
-        (_, Some(ms)) => format!("silent for {}", rough(ms)),
+        (_, Some(ms)) => format!("down for {}", rough(ms)),
         (_, None) => "not heard from".to_owned(),
     }
 }

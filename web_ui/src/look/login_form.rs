@@ -15,7 +15,7 @@ pub(crate) struct LoginForm<'a> {
     pub(crate) is_login_unknown: bool,
 }
 
-const UNKNOWN_LOGIN: &str = "Your login is unknown here: it has ended, or the web UI has restarted. If you have only just logged in, \
+const UNKNOWN_LOGIN: &str = "You are not logged in: your session has ended, or the web UI has restarted. If you have only just logged in, \
                              several web UIs answer at this address, and an administrator must stop all but one.";
 
 impl LoginForm<'_> {

@@ -48,7 +48,7 @@ fn key_row(key: &ListedKey, now_ms: u64) -> Markup {
     html! {
         tr {
             td.main.tagged { span.row { (Icon::Key) code { (name(&key.id)) } } (expiry_tag(key.expires, now_ms))
-                @if key.ends_with_user { span.tag.beside { "ends with its user" } }
+                @if key.ends_with_user { span.tag.beside { "expires with its user" } }
                 div.narrow { (rights) } }
             td.grow.cut.wide { (rights) }
             td.extra { @if let Some(user) = &key.user { span.short { (name(user)) } } @else { span.muted { "itself" } } }

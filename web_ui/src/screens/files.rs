@@ -131,7 +131,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
                         }
                     }
                     @if listing.is_cut { (parts::note(Color::Yellow, &format!("Only the first {} names are sorted. Search to narrow the list.", show_count(SORTED_MAX as u64)))) }
-                    @if listing.rows.is_empty() { p.padded.muted { "No name begins like that." } } @else {
+                    @if listing.rows.is_empty() { p.padded.muted { "No name starts with this text." } } @else {
                         table {
                             thead { tr {
                                 th.select { input #select-all type="checkbox" aria-label="Select all"; span.unseen { "Selected" } }

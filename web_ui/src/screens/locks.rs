@@ -40,7 +40,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
                         tbody { @for lock in rows.iter().take(ROWS_MAX) { (row(context, lock)) } }
                     }
                 }
-                @if list.is_cut { p.padded.muted { "There are more locks than one list holds. " code { "gfs locks FILE" } " shows those of one file." } }
+                @if list.is_cut { p.padded.muted { "There are too many locks to list. " code { "gfs locks FILE" } " shows those of one file." } }
                 (parts::counted_pager(&Link::to("locks").with("find", wanted), skipped, rows.len()))
             }
         }
@@ -61,7 +61,7 @@ fn row(context: &Context<'_>, lock: &ListedLock) -> Markup {
             td.extra.muted { code { (session) } }
             td.actions {
                 @if context.viewer.is_admin() && !lock.is_waiting && !lock.is_ended {
-                    (parts::row_button(Icon::Cross, "End the holder", &session, &Link::ask("end-holder").with("session", lock.session)))
+                    (parts::row_button(Icon::Cross, "Evict the holder", &session, &Link::ask("end-holder").with("session", lock.session)))
                 }
             }
         }
@@ -74,7 +74,7 @@ fn state(lock: &ListedLock) -> Markup {
     } else if lock.is_ended {
         parts::state(Color::Yellow, "ended")
     } else if lock.silent_ms >= SILENCE_SHOWN_MS {
-        parts::state(Color::Yellow, &format!("silent for {}", rough(lock.silent_ms)))
+        parts::state(Color::Yellow, &format!("not responding for {}", rough(lock.silent_ms)))
     } else {
         parts::state(Color::Green, "held")
     }

@@ -112,7 +112,7 @@ impl Guard {
             return Err(self.enter(request, code, has_cookie));
         }
         if !has_cookie {
-            return Err(refuse("This browser is not let in. Run `gfs ui` for a new link."));
+            return Err(refuse("This browser is not authorized. Run `gfs ui` for a new link."));
         }
         if self.site.is_from_elsewhere(request) && !(is_navigation(request) && is_screen(path)) {
             return Err(Box::new(foreign_request()));
@@ -124,7 +124,7 @@ impl Guard {
     fn enter(&self, request: &Parts, code: &str, has_cookie: bool) -> Box<Response<String>> {
         // A browser may fetch a link while it is typed, and throw the answer away.
         if header_of(request, "sec-purpose").contains("prefetch") {
-            return refuse("This link is not fetched in advance.");
+            return refuse("This link can't be prefetched.");
         }
         if !has_cookie && (!is_same(&self.code, code) || self.is_code_used.swap(true, Ordering::SeqCst)) {
             return refuse(

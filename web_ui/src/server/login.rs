@@ -162,7 +162,7 @@ impl LoginServer {
         let response = match (&request.method, path.split_once('/')) {
             _ if !self.site.is_own_host(request) => responses::text(
                 StatusCode::MISDIRECTED_REQUEST,
-                "This server does not answer to that name. Use its IP address, or name this address in `gfs ui --url` or \
+                "This server does not accept that host name. Use its IP address, or name this address in `gfs ui --url` or \
                  `gfs single --console-url`.",
             ),
             (&Method::GET | &Method::HEAD, Some(("shared", link))) => {
@@ -219,7 +219,7 @@ impl LoginServer {
         let fields = match timeout(FORM_TIMEOUT, Limited::new(body, FORM_BYTES_MAX).collect()).await {
             Ok(Ok(form)) => Fields::parse(&form.to_bytes()),
             Ok(Err(_)) | Err(_) => {
-                return responses::text(StatusCode::BAD_REQUEST, "The form is cut, or too large.");
+                return responses::text(StatusCode::BAD_REQUEST, "The form is incomplete, or too large.");
             }
         };
         let credentials = match fields.find("token") {

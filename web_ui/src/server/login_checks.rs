@@ -78,7 +78,7 @@ impl LoginChecks {
         }
         let problem = if is_key {
             self.wrong_keys.count(peer, Instant::now());
-            "The id or the secret is wrong. Other keys than the root key can't log in."
+            "The id or the secret is wrong. Only the root key can log in."
         } else {
             "This token is incomplete, revoked, expired, of a disabled user, or of another cluster."
         };

@@ -38,7 +38,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
 const FORM_BYTES_MAX: usize = 1 << 20;
 /// How long a transfer waits for the other transfers of its browser, as those of a selection do.
 const TURN_TIMEOUT: Duration = Duration::from_secs(300);
-const NO_TURN: &str = "Your other uploads and downloads still run. Try again when one has ended.";
+const NO_TURN: &str = "Too many of your uploads and downloads are running. Try again when one has finished.";
 
 struct ThroughSdk {
     admin: Admin,
@@ -150,7 +150,7 @@ impl Page {
             (&Method::POST, "ask" | "preview" | "act") => match read_form(body).await {
                 Some(fields) if path == "act" => self.act(fields, None).await,
                 Some(fields) => self.ask(path, &fields).await,
-                None => refusal(StatusCode::BAD_REQUEST, "The form is cut, or too large."),
+                None => refusal(StatusCode::BAD_REQUEST, "The form is incomplete, or too large."),
             },
             (&Method::POST, "upload") => self.receive_file(request, query, body, connection).await,
             _ => responses::text(StatusCode::NOT_FOUND, "The web UI has no such address."),
@@ -237,7 +237,7 @@ impl Page {
         connection: &Connection,
     ) -> Response<String> {
         let Ok(length) = responses::header_of(request, "content-length").parse() else {
-            return refusal(StatusCode::LENGTH_REQUIRED, "An upload must announce its length.");
+            return refusal(StatusCode::LENGTH_REQUIRED, "An upload needs a Content-Length header.");
         };
         let Some(_turn) = self.transfers.wait(&connection.receiver, TURN_TIMEOUT).await else {
             return responses::busy(NO_TURN);
@@ -251,7 +251,7 @@ impl Page {
         if !self.guard.take_form_key(fields.text("key")) {
             return refusal(
                 StatusCode::CONFLICT,
-                "This form was sent already, or is too old. Look whether its change was made.",
+                "This form was sent already, or is too old. Check whether its change was made.",
             );
         }
         let action = self.actions.clone().spawn(Timing::of_operation("page").scope(async move {

@@ -76,7 +76,7 @@ impl ShareLinks {
         let gone = || {
             responses::text(
                 StatusCode::NOT_FOUND,
-                "This link has ended, or is paused. Ask its sender for a new link.",
+                "This link has expired, was revoked, or is paused. Ask its sender for a new link.",
             )
         };
         let secret = LinkSecret::parse(secret).map_err(|_| gone())?;

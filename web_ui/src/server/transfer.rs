@@ -71,7 +71,7 @@ pub(super) async fn send_file(
     if query.parsed("id").is_some_and(|id: u64| id != entry.id.raw()) {
         return Err((
             StatusCode::CONFLICT,
-            Failure::new("The file was replaced meanwhile. Look at it again."),
+            Failure::new("The file was replaced meanwhile. Reload the page."),
         ));
     }
     let length = entry.length.unwrap_or(0);
@@ -175,7 +175,7 @@ impl AsyncRead for Announced {
         ready!(Pin::new(&mut self.pipe).poll_read(cx, buffer))?;
         let read = (room - buffer.remaining()) as u64;
         if read == 0 && room > 0 && self.bytes_left > 0 {
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the upload was cut")));
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the upload was cut off")));
         }
         self.bytes_left = self.bytes_left.saturating_sub(read);
         Poll::Ready(Ok(()))

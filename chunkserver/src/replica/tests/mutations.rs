@@ -27,7 +27,7 @@ fn version_never_goes_back() {
             store v2 s1,s2 -> REFUSED c7: v2 was requested, the replica has v3
             store v4 s1,s2 base s1 -> Joiner
             collect v4 -> adopted v0, n0 mutations, 0 bytes
-            store v5 s1,s3 -> REFUSED bad argument: c7: the grant lacks this server or the primary"#]],
+            store v5 s1,s3 -> REFUSED bad argument: c7: replica list lacks this server or a primary"#]],
     );
     // A base member must have a replica.
     assert!(Bench::new(2).run("store v2 s1,s2").starts_with("REFUSED c7: no such chunk"));
@@ -152,12 +152,12 @@ fn nothing_is_acknowledged_after_a_failure() {
             ack s1 n1 -> -
             ack s2 n1 -> committed n1
             append r2 10 -> n2 at 10
-            fail s2 -> s2 failed as a replica of c7
+            fail s2 -> s2 failed to write its replica of c7
             fail s2 -> -
             ack s1 n2 -> -
             ack s2 n2 -> -
             append r2 10 -> at 10 not yet
-            append r3 10 -> REFUSED s2 failed as a replica of c7
+            append r3 10 -> REFUSED s2 failed to write its replica of c7
             append r1 10 -> at 0 acknowledged"#]],
     );
 }
@@ -184,11 +184,11 @@ fn silent_member_is_blamed_only_if_others_answer() {
          append r3 10",
         &expect![[r#"
             fail s2 silent -> -
-            append r3 10 -> REFUSED the primary of c7 (a member does not answer) is busy: try again later
+            append r3 10 -> REFUSED the primary of c7 (another replica does not answer) is busy: try again later
             activate v1 -> ok
-            fail s3 silent -> c7: its primary reaches no other replica
-            activate v1 -> REFUSED c7: its primary reaches no other replica
-            append r3 10 -> REFUSED c7: its primary reaches no other replica"#]],
+            fail s3 silent -> c7: its primary can't reach any other replica
+            activate v1 -> REFUSED c7: its primary can't reach any other replica
+            append r3 10 -> REFUSED c7: its primary can't reach any other replica"#]],
     );
     // Member 3 acknowledges both mutations, before or after the failure: then member 2 is to blame.
     check(
@@ -203,7 +203,7 @@ fn silent_member_is_blamed_only_if_others_answer() {
             fail s2 silent -> -
             activate v1 -> ok
             ack s3 n2 -> -
-            judge -> s2 failed as a replica of c7"#]],
+            judge -> s2 failed to write its replica of c7"#]],
     );
     check(
         &mut primary_of_three(),
@@ -220,10 +220,10 @@ fn silent_member_is_blamed_only_if_others_answer() {
             ack s3 n2 -> -
             judge -> -
             ack s3 n1 -> -
-            judge -> s2 failed as a replica of c7
+            judge -> s2 failed to write its replica of c7
             judge -> -
             fail s3 silent -> -
-            activate v1 -> REFUSED c7: its primary reaches no other replica"#]],
+            activate v1 -> REFUSED c7: its primary can't reach any other replica"#]],
     );
     // An answer that came before the failures doesn't prove that the member can be reached.
     check(
@@ -234,7 +234,7 @@ fn silent_member_is_blamed_only_if_others_answer() {
         &expect![[r#"
             ack s3 n1 -> -
             fail s2 silent -> -
-            fail s3 silent -> c7: its primary reaches no other replica"#]],
+            fail s3 silent -> c7: its primary can't reach any other replica"#]],
     );
 }
 
@@ -248,8 +248,8 @@ fn a_reported_failure_decides_which_member_is_blamed() {
          activate v1",
         &expect![[r#"
             fail s2 silent -> -
-            fail s3 -> s2 failed as a replica of c7
-            activate v1 -> REFUSED s2 failed as a replica of c7"#]],
+            fail s3 -> s2 failed to write its replica of c7
+            activate v1 -> REFUSED s2 failed to write its replica of c7"#]],
     );
     // If the primary itself has failed, it blames itself.
     check(
@@ -259,8 +259,8 @@ fn a_reported_failure_decides_which_member_is_blamed() {
          activate v1",
         &expect![[r#"
             fail s2 silent -> -
-            fail s1 -> s1 failed as a replica of c7
-            activate v1 -> REFUSED s1 failed as a replica of c7"#]],
+            fail s1 -> s1 failed to write its replica of c7
+            activate v1 -> REFUSED s1 failed to write its replica of c7"#]],
     );
 }
 
@@ -276,10 +276,10 @@ fn primary_keeps_naming_the_member_that_failed_first() {
          activate v2",
         &expect![[r#"
             activate v1 -> ok
-            fail s1 -> s1 failed as a replica of c7
-            activate v1 -> REFUSED s1 failed as a replica of c7
+            fail s1 -> s1 failed to write its replica of c7
+            activate v1 -> REFUSED s1 failed to write its replica of c7
             fail s2 -> -
-            activate v1 -> REFUSED s1 failed as a replica of c7
+            activate v1 -> REFUSED s1 failed to write its replica of c7
             activate v2 -> REFUSED c7: v2 was requested, the replica has v1"#]],
     );
 }
@@ -394,7 +394,7 @@ fn member_applies_mutations_of_one_version_in_order() {
             apply v1 n1 0 10 -> Now
             apply v1 n1 0 10 -> Repeated
             apply v1 n2 10 10 -> Now
-            apply v1 n9999 0 10 -> REFUSED the queue for c7 is busy: try again later
+            apply v1 n9999 0 10 -> REFUSED the write queue for c7 is busy: try again later
             apply v2 n3 0 10 -> REFUSED c7: v2 was requested, the replica has v1
             store v2 s1,s2 -> Base
             apply v1 n3 20 10 -> REFUSED c7: v1 was requested, the replica has v2

@@ -86,16 +86,16 @@ fn primary_serves_committed_bytes_while_validated() {
             read v1 0 5 -> up to 10
             committed v1 -> 10 bytes
             wait 1 -> @4001
-            read v1 0 5 -> REFUSED c7: this replica is not validated for reading
-            committed v1 -> REFUSED c7: this replica is not validated for reading
+            read v1 0 5 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
+            committed v1 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             read v1 0 5 10 -> up to 10
             lapse -> true
-            read v1 0 5 -> REFUSED c7: this replica is not validated for reading
+            read v1 0 5 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             read v1 0 5 10 -> up to 10
             wait 6999 -> @11000
             read v1 0 5 10 -> up to 10
             wait 1 -> @11001
-            read v1 0 5 10 -> REFUSED c7: this replica is not validated for reading"#]],
+            read v1 0 5 10 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read"#]],
     );
 }
 
@@ -136,9 +136,9 @@ fn adopted_content_is_hidden_until_committed() {
             read v2 0 10 -> up to 10
             store v4 s2,s1 -> Base
             adopt v4 5 -> Pending(())
-            read v2 0 10 -> REFUSED c7: this replica is not validated for reading
+            read v2 0 10 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             reconciled v4 -> ok
-            read v2 0 10 -> REFUSED c7: this replica is not validated for reading
+            read v2 0 10 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             activate v4 -> ok
             read v2 0 10 -> up to 15"#]],
     );
@@ -163,9 +163,9 @@ fn content_beyond_the_commit_mark_is_uncertain() {
             learn v1 n1 -> ok
             apply v1 n2 10 10 -> Now
             restart -> ok
-            read v1 0 10 -> REFUSED c7: this replica is not validated for reading
+            read v1 0 10 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             learn v1 n1 -> ok
-            read v1 0 10 -> REFUSED c7: this replica is not validated for reading
+            read v1 0 10 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             learn v1 n2 -> ok
             read v1 0 20 -> up to 20"#]],
     );
@@ -211,7 +211,7 @@ fn validation_lasts_three_seconds_from_the_heartbeat() {
             wait 1499 -> @4499
             read v1 0 0 -> up to 0
             wait 1 -> @4500
-            read v1 0 0 -> REFUSED c7: this replica is not validated for reading
+            read v1 0 0 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             answer @2000 -> void
             lapse -> true
             lapse -> false
@@ -241,9 +241,9 @@ fn heartbeat_answer_must_be_new_and_not_deny_the_chunk() {
         &expect![[r#"
             wait 500 -> @1501
             answer @1400 denied -> taken
-            read v1 0 0 -> REFUSED c7: this replica is not validated for reading
+            read v1 0 0 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             answer @1300 -> void
-            read v1 0 0 -> REFUSED c7: this replica is not validated for reading
+            read v1 0 0 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             answer @1450 -> taken
             read v1 0 0 -> up to 0"#]],
     );
@@ -264,7 +264,7 @@ fn heartbeat_answer_must_be_new_and_not_deny_the_chunk() {
             answer @1001 reported4 -> void
             wait 10 -> @1011
             answer @1010 reported4 -> taken
-            read v1 0 0 -> REFUSED c7: this replica is not validated for reading
+            read v1 0 0 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             wait 1 -> @1012
             answer @1011 reported5 -> taken
             read v1 0 0 -> up to 0"#]],
@@ -293,13 +293,13 @@ fn excluded_replica_serves_nothing_until_a_new_grant() {
             read v1 0 0 -> up to 0
             wait 100 -> @1101
             exclude v2 -> ok
-            read v1 0 0 -> REFUSED c7: this replica is not validated for reading
+            read v1 0 0 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             append r1 1 -> REFUSED c7: this server is not the primary at v1
             answer @1050 -> taken
-            read v1 0 0 -> REFUSED c7: this replica is not validated for reading
+            read v1 0 0 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             wait 100 -> @1201
             answer @1150 -> taken
-            read v1 0 0 -> REFUSED c7: this replica is not validated for reading
+            read v1 0 0 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             store v3 s1,s2 -> Base
             read v1 0 0 -> up to 0
             exclude v3 -> REFUSED c7: v3 was requested, the replica has v3"#]],
@@ -326,7 +326,7 @@ fn exclusion_voids_answers_to_earlier_heartbeats() {
             exclude v2 -> ok
             store v3 s1,s2 -> Base
             answer @1050 -> taken
-            read v1 0 0 -> REFUSED c7: this replica is not validated for reading
+            read v1 0 0 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             wait 1 -> @1102
             answer @1102 -> taken
             read v1 0 0 -> up to 0"#]],
@@ -352,7 +352,7 @@ fn joiner_serves_nothing_until_it_has_adopted() {
             store v2 s2,s1 base s1 -> Joiner
             wait 10 -> @1011
             answer @1011 -> taken
-            read v2 0 0 -> REFUSED c7: this replica is not validated for reading
+            read v2 0 0 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             reconcile v2 -> REFUSED c7: this server is not the primary at v2
             adopt v2 -> Pending(())
             learn v2 n0 -> ok

@@ -199,7 +199,7 @@ impl<'a> ShardReader<'a> {
         if stripe.corrupt.len() > usize::from(code.parity()) {
             Error::Corrupt { handle, block }
         } else if damaged.contains(&target) || stripe.read.len() + damaged.len() >= needed as usize {
-            let cause = format!("only {readable} shards can supply it, and {needed} are needed");
+            let cause = format!("only {readable} shards can supply this block, and {needed} are needed");
             Error::Unreadable { handle, block, cause }
         } else {
             Error::TooFewShards { handle, readable, needed }

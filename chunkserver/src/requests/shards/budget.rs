@@ -72,7 +72,7 @@ impl Budget {
             let wanted = u32::try_from(bytes.min(background_bytes_max(&self.buffer))).unwrap_or(u32::MAX);
             let taken = tokio::time::timeout(MEMORY_TIMEOUT, self.background.acquire_many(wanted)).await;
             let Ok(Ok(taken)) = taken else {
-                return Err(Error::Busy { what: "the memory for coding".into() });
+                return Err(Error::Busy { what: "the chunkserver's memory for erasure coding".into() });
             };
             share = Some(taken);
         }

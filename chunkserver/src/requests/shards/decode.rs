@@ -87,7 +87,7 @@ impl Chunkserver {
         let Some(copy) = &order.copy else {
             let (version, adopted) = (parse_version(order.version)?, description.source_version());
             if version <= adopted {
-                return Err(Error::bad_argument(format!("{original} was not coded yet at {version}")));
+                return Err(Error::bad_argument(format!("{original} was not converted yet at {version}")));
             }
             let meta =
                 PieceMeta { version, adopted, requests: content.requests.clone(), sealed: content.sealed };

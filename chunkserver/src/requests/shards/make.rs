@@ -34,9 +34,9 @@ impl Chunkserver {
         let description = self.description_for_order(shard, &order).await?;
         let length = description.header_bytes() + description.layout().payload_length(index);
         let check_same_coding = || match self.shard_description(shard) {
-            Ok(own) if own.hash() != description.hash() => {
-                Err(Error::bad_argument(format!("shard {shard} has another description at {version}")))
-            }
+            Ok(own) if own.hash() != description.hash() => Err(Error::bad_argument(format!(
+                "shard {shard} is already stored at {version} with different metadata"
+            ))),
             Ok(_) | Err(Error::Corrupt { .. } | Error::Unreadable { .. }) => Ok(()),
             Err(error) => Err(error),
         };
@@ -83,7 +83,7 @@ impl Chunkserver {
             || description.source_version().raw() > order.version
             || !description.code().contains(shard.index())
         {
-            return Err(Error::bad_argument(format!("the description does not fit shard {shard}")));
+            return Err(Error::bad_argument(format!("the coding metadata does not match shard {shard}")));
         }
         Ok(description)
     }

@@ -8,17 +8,17 @@ use crate::requests::grant::parse_chunk_handle;
 
 pub(super) fn parse_shard(handle: u64, index: u32) -> Result<ShardHandle> {
     let index =
-        ShardIndex::new(index).ok_or_else(|| Error::bad_argument(format!("no code has shard {index}")))?;
+        ShardIndex::new(index).ok_or_else(|| Error::bad_argument(format!("invalid shard index {index}")))?;
     Ok(ShardHandle::new(parse_chunk_handle(handle)?, index))
 }
 
 pub(super) fn parse_hash(bytes: &[u8]) -> Result<DescriptionHash> {
     DescriptionHash::from_slice(bytes)
-        .ok_or_else(|| Error::bad_argument("the hash of a description must have 32 bytes"))
+        .ok_or_else(|| Error::bad_argument("the hash of a shard's description must have 32 bytes"))
 }
 
 pub(super) fn parse_summary_hash(summary: Option<&pb::DescriptionSummary>) -> Result<DescriptionHash> {
-    parse_hash(&summary.ok_or_else(|| Error::bad_argument("the order names no description"))?.hash)
+    parse_hash(&summary.ok_or_else(|| Error::bad_argument("the request lacks the shards' metadata"))?.hash)
 }
 
 pub(super) fn summarize(description: &Description) -> pb::DescriptionSummary {

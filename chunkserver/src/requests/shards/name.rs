@@ -25,7 +25,7 @@ impl Chunkserver {
         let (handle, version) = (parse_chunk_handle(order.handle)?, parse_version(order.version)?);
         let hash = parse_hash(&order.description_hash)?;
         if !(1..=usize::from(SHARDS_MAX)).contains(&order.indexes.len()) {
-            return Err(Error::bad_argument(format!("a grant names 1 to {SHARDS_MAX} shards of a server")));
+            return Err(Error::bad_argument(format!("a request must name 1 to {SHARDS_MAX} shards")));
         }
         let serving = self.serving_shards(handle);
         let mut stored_lengths = Vec::new();

@@ -108,7 +108,7 @@ impl Transfer<'_> {
         }
         // Guard crc_proves_shard: wrong blocks can have the right checksums.
         let Err(error) = verifier.finish() else { return Ok(()) };
-        tracing::warn!(%error, "computed shard refused");
+        tracing::warn!(%error, "could not store a computed shard");
         if let Sources::Shards(reader) = &self.sources {
             reader.verify_sources().await;
         }
@@ -192,7 +192,8 @@ impl Transfer<'_> {
     }
 
     async fn read_replica(&self, source: &pb::PieceSource, range: Range<u32>) -> Result<Bytes> {
-        let holder = source.server.as_ref().ok_or_else(|| Error::bad_argument("a source names no server"))?;
+        let holder =
+            source.server.as_ref().ok_or_else(|| Error::bad_argument("a shard source is missing"))?;
         let (holder, handle) = (Peer::from(holder), self.description.handle());
         if holder.server == self.server.own_id() {
             return self.server.read_own_piece(handle, range);

@@ -244,7 +244,7 @@ fn checkpoint_and_log_marks(disk: &Arc<Disk>, room_wanted: bool) {
     if (room_wanted || disk.log.wants_checkpoint())
         && let Err(error) = make_room_in_log(disk)
     {
-        tracing::warn!(disk = %disk.directory.display(), %error, "could not make room in the log");
+        tracing::warn!(disk = %disk.directory.display(), %error, "could not free space in the write-ahead log");
     }
     // If too many open files have unsynced bytes, make a checkpoint. It syncs them all together, which costs less
     // than syncing and closing one of them for each file that is opened.

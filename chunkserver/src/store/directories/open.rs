@@ -342,7 +342,7 @@ fn check_or_create_identities(
         };
         if let Err(volume) = volumes.add(&identity) {
             return wrong(&format!(
-                "it knows {} as {}, but the --data directories before it know another volume by this number: give it \
+                "it records {} as {}, but earlier --data directories record another volume under this number: give it \
                  to a chunkserver of its own with `gfs detach-disk`",
                 volume.group, volume.path
             ));

@@ -238,7 +238,7 @@ impl Recovery<'_> {
                 return self.files.remove(path);
             }
             let kept = path.with_extension(KEPT_EXTENSION);
-            tracing::warn!(path = %kept.display(), "keeping a file that only the damaged record may have named: remove it if `gfs fsck` finds nothing lost");
+            tracing::warn!(path = %kept.display(), "keeping a file that the damaged log record may refer to: remove it if `gfs fsck` finds nothing lost");
             self.files.rename(path, &kept)
         };
         let mut packs = BTreeSet::new();

@@ -148,7 +148,7 @@ impl Disk {
         let mut state = self.health.state.lock();
         if state.judge(now) {
             let HealthRecord { io_errors, checksum_errors, .. } = state.record;
-            tracing::error!(disk = %self.name(), io_errors, checksum_errors, "disk keeps failing: moving its replicas away; replace it");
+            tracing::error!(disk = %self.name(), io_errors, checksum_errors, "disk keeps failing: moving its replicas to other disks; replace it");
         }
     }
 

@@ -148,7 +148,7 @@ impl Disk {
             return self.fail(doing, cause);
         }
         if self.health.count_io_error(doing, cause) {
-            tracing::warn!(disk = %self.name(), %cause, doing, "call to the disk failed: trying again later");
+            tracing::warn!(disk = %self.name(), %cause, doing, "disk operation failed: trying again later");
         }
         self.wants_probe.fetch_or(is_device_error(cause), Ordering::Relaxed);
         Error::Io { disk: self.name(), cause: format!("{doing}: {cause}") }

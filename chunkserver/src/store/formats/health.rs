@@ -65,7 +65,7 @@ impl HealthRecord {
             return Self::default();
         }
         Self::decode(&bytes).unwrap_or_else(|| {
-            tracing::warn!(disk = %directory.display(), "can't read the file `health`: error counts and scrubbing start over, and a drain has ended");
+            tracing::warn!(disk = %directory.display(), "can't read the file `health`: error counts and scrubbing start over, and any drain of this disk is cancelled");
             Self::default()
         })
     }

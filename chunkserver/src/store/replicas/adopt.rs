@@ -148,16 +148,16 @@ pub(crate) fn begin_adoption(
 pub(super) fn check_content(handle: ChunkHandle, content: &Content, limit: u32) -> Result<()> {
     let bad = |what| Err(Error::BadContent { handle, what });
     if content.length > limit {
-        return bad("longer than a chunk");
+        return bad("the content is longer than a chunk");
     }
     if content.block_crcs.len() != content.length.div_ceil(BLOCK_BYTES) as usize {
-        return bad("the number of checksums does not fit the length");
+        return bad("the number of checksums does not match the length");
     }
     if content.requests.len() > REQUESTS_MAX {
-        return bad("too many outcomes of requests");
+        return bad("it has too many recorded request results");
     }
     if content.requests.end() > u64::from(content.length) {
-        return bad("the outcome of a request reaches past the end");
+        return bad("a recorded request result lies past the end of the chunk");
     }
     Ok(())
 }

@@ -34,10 +34,10 @@ impl Store {
         }
         let is_whole = !state.removed && !state.meta.partial && !state.restored && !is_doubted;
         if !is_whole || state.meta.adopted != confirmed || !state.is_at_rest() {
-            return Err(Error::BadContent { handle, what: "it may differ from that of the other members" });
+            return Err(Error::BadContent { handle, what: "it may differ from the other replicas" });
         }
         if state.meta.content.block_crcs.len() != 1 {
-            return Err(Error::BadContent { handle, what: "it fits no pack" });
+            return Err(Error::BadContent { handle, what: "its size does not fit a pack file" });
         }
         let content = std::mem::take(&mut state.meta.content);
         adopt_as_committed(&mut state.meta, version, content);
@@ -69,7 +69,7 @@ impl Store {
         let disk = self.disk_for_new_replica()?;
         check_content(handle, &content, disk.options.chunk_bytes_max.raw())?;
         if !disk.packs.accepts(content.length) || data.len() != content.length as usize {
-            return Err(Error::BadContent { handle, what: "it fits no pack" });
+            return Err(Error::BadContent { handle, what: "its size does not fit a pack file" });
         }
         if content.block_crcs != [crc32fast::hash(&data)] {
             return Err(Error::Corrupt { handle, block: 0 });

@@ -42,7 +42,7 @@ impl Store {
             return Ok(earlier);
         }
         if self.inner.prefetched.lock().len() >= WAITING_MAX {
-            return Err(Error::Busy { what: "the list of copies" });
+            return Err(Error::Busy { what: "the queue of chunk copies" });
         }
         // A stale replica stays on its disk when it joins.
         let present = self.find_on_working_disk(handle).ok().map(|(disk, _)| disk);
@@ -96,7 +96,7 @@ impl Prefetched {
         let fits = offset as usize + blocks.len() <= self.disk.options.chunk_bytes_max.raw() as usize;
         let file = self.file.as_mut().filter(|_| fits && blocks.len().is_multiple_of(BLOCK_BYTES as usize));
         let file = file
-            .ok_or(Error::BadContent { handle: self.handle, what: "the bytes are not whole blocks of it" })?;
+            .ok_or(Error::BadContent { handle: self.handle, what: "the data is not made of whole blocks" })?;
         file.write(&self.disk, offset, blocks)?;
         file.start_writeback(offset, blocks.len());
         self.block_crcs.extend(blocks.chunks(BLOCK_BYTES as usize).map(crc32fast::hash));

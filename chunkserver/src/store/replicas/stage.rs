@@ -102,7 +102,7 @@ impl StagedPiece {
         {
             return Err(Error::BadContent {
                 handle: self.handle,
-                what: "the bytes are not whole blocks of it",
+                what: "the data is not made of whole blocks",
             });
         }
         let crcs: Vec<u32> = data.chunks(BLOCK_BYTES as usize).map(crc32fast::hash).collect();

@@ -126,6 +126,6 @@ fn detached_directory_brings_its_volumes_unless_they_clash() {
     make_server(&files, &["/c"], 3).store_volumes(&[volume(1, 7)]).unwrap();
     detach(&*files, "/a".as_ref(), &SeededRandom::new(77), || Ok(())).unwrap();
     let clash = open(&files, &["/c", "/a"], 4).unwrap_err().to_string();
-    assert!(clash.contains("another volume by this number"), "{clash}");
+    assert!(clash.contains("another volume under this number"), "{clash}");
     assert!(open(&files, &["/b", "/a"], 5).unwrap().has_exactly_these_volumes(&[volume(1, 5), volume(2, 6)]));
 }

@@ -36,10 +36,10 @@ pub enum Error {
     #[error("{handle}: the replica is already up to date with {version}")]
     AlreadyAdopted { handle: ChunkHandle, version: ChunkVersion },
     /// A newer version or another adoption replaced this adoption.
-    #[error("{handle}: a newer adoption or version has replaced this adoption")]
+    #[error("{handle}: the resynchronization of this replica was superseded by a newer one")]
     AdoptionOvertaken { handle: ChunkHandle },
     /// The mutation is not the next one.
-    #[error("{handle}: mutation {asked} is out of order, {expected} is next")]
+    #[error("{handle}: write {asked} is out of order, {expected} is next")]
     Gap {
         handle: ChunkHandle,
         asked: Serial,

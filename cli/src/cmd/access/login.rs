@@ -107,7 +107,7 @@ async fn replace_administrator(fs: &Gfs, name: &str) -> Result<NewLogin> {
     let mut administrator = match old {
         Some(other) if other.kind != UserKind::Admin => {
             let what = format!(
-                "{name} exists, and is no administrator: {}",
+                "{name} exists, but is not an administrator: {}",
                 user_and_invite::describe_rights(&other)
             );
             let step =
@@ -134,7 +134,7 @@ pub(crate) fn logout(top: &TopSettings, args: &Logout) -> Result<()> {
     let result = AccessResult::LoggedOut { file: shown.to_string(), removed };
     print_value(settings.json, &result, || match removed {
         0 if saved.tokens.is_empty() => format!("{shown} has no token"),
-        0 => format!("no token in {shown} names these masters: --all removes all tokens"),
+        0 => format!("no token in {shown} is for these masters: --all removes all tokens"),
         1 => format!("removed the token from {shown}; copies of it stay valid until `gfs user remove`"),
         _ => format!(
             "removed {removed} tokens from {shown}; copies of them stay valid until `gfs user remove`"

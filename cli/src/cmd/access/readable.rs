@@ -66,9 +66,7 @@ pub(crate) async fn describe_readable(fs: &Gfs, user: &User) -> Result<Option<St
         format!("{name} can read nothing{scope} yet.")
     } else {
         let open = enumerate(&found.open);
-        format!(
-            "{name} can read{scope}: {open}. `gfs chmod o= PATH` closes a bucket or directory to other users."
-        )
+        format!("{name} can read{scope}: {open}. `gfs chmod o= PATH` makes a bucket or directory private.")
     };
     if !found.silent.is_empty() {
         text += &format!(" These volumes don't answer, and may be open too: {}.", enumerate(&found.silent));

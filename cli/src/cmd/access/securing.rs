@@ -100,24 +100,24 @@ async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
         }
         AccessChange::ShareLinks(false) => (
             AccessResult::ShareLinks { share_links: false },
-            "all share links have ended, and nobody can make one",
+            "all share links are revoked, and nobody can make new ones",
         ),
         AccessChange::RenewPasses => (
             AccessResult::Renewed { renewed: "passes" },
-            "all chunk access tokens end; clients fetch new ones",
+            "all chunk access tokens are revoked; clients fetch new ones",
         ),
         AccessChange::EndInvitations => (
             AccessResult::Ended { ended: "invitations" },
-            "all invitations have ended; servers that have joined stay: `gfs server list` and `gfs master list` show them",
+            "all invitations are revoked; servers that have joined stay: `gfs server list` and `gfs master list` show them",
         ),
         AccessChange::RenewAuthority => (
             AccessResult::Rotation { renewing: true },
             "the cluster has a new CA beside the old one; give others the output of `gfs access ca` again\n\
-             `gfs access status` names who lacks it, and `gfs access rotate-ca --finish` ends the old one",
+             `gfs access status` shows who lacks it, and `gfs access rotate-ca --finish` retires the old one",
         ),
         AccessChange::FinishRenewal { .. } | AccessChange::FinishRenewalDespiteClients => (
             AccessResult::Rotation { renewing: false },
-            "the old CA has ended\nmake a new backup now (`gfs backup FILE`): an older one brings it back",
+            "the old CA is retired\nmake a new backup now (`gfs backup FILE`): an older one brings it back",
         ),
         other => return Err(usage_error(format!("{other:?} has no command"))),
     };
@@ -166,7 +166,7 @@ async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
 
     let name = login::name_of_this_login();
     let token = login::make_administrator(&data, &settings.masters, &name, settings.timeout).await;
-    let token = token.context("the cluster has its keys, but `gfs login --data` is still to do")?.token;
+    let token = token.context("the cluster has its keys, but login failed (run `gfs login --data`)")?.token;
     login::save_token(&file, &token)?;
     let servers: Vec<u64> = servers.iter().map(|server| server.raw()).collect();
     let file = file.display().to_string();

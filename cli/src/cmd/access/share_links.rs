@@ -66,7 +66,7 @@ async fn revoke(session: &Session, args: &ShareRevoke) -> Result<()> {
     for id in args.ids.iter().map(|typed| id_in(typed.trim())) {
         match session.fs.revoke_share_link(&id).await {
             Ok(()) => session.print(&AccessResult::LinkRevoked { id: &id, revoked: true }, || {
-                format!("the link {id} has ended")
+                format!("the link {id} is revoked")
             })?,
             Err(error) if failed_with!(error, NotFound) => {
                 outcome = outcome.and(Err(exit::with_advice(error, "`gfs share list` shows the links")));

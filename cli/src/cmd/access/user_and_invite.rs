@@ -35,7 +35,7 @@ pub(crate) async fn add_user(fs: &Gfs, args: &UserAdd) -> Result<(User, Token)> 
     let admin = fs.admin();
     let added = if args.replace { admin.replace_user(&user).await } else { admin.add_user(&user).await };
     let token = added.map_err(|error| match failed_with!(error, AlreadyExists) {
-        true => exit::with_advice(error, "--replace gives this user a new token, and ends the old one"),
+        true => exit::with_advice(error, "--replace gives this user a new token, and revokes the old one"),
         false => error.into(),
     })?;
     Ok((user, token))
@@ -77,7 +77,7 @@ async fn add(session: &Session, args: &UserAdd) -> Result<()> {
 
 /// Fails if a volume may still accept a token that was replaced.
 pub(crate) async fn await_end_of_old_token(fs: &Gfs) -> Result<()> {
-    let step = "the new token is valid; the old one ends in that volume when it answers again, or else within ten minutes";
+    let step = "the new token is valid; the old one is revoked in that volume when it answers again, or else within ten minutes";
     fs.admin().await_volumes().await.map_err(|error| exit::with_advice(error, step))
 }
 
@@ -198,7 +198,7 @@ async fn disable(session: &Session, args: &UserName) -> Result<()> {
     let name = &args.name;
     session.fs.admin().disable_user(name).await.map_err(explain_missing_user)?;
     session.print(&AccessResult::UserDisabled { user: name, disabled: true }, || {
-        format!("{name} is disabled: its token and S3 keys are refused, and its sessions and share links have ended")
+        format!("{name} is disabled: its token and S3 keys are refused, and its sessions and share links are revoked")
     })
 }
 
@@ -229,7 +229,7 @@ pub(super) fn explain_missing_user(error: Error) -> anyhow::Error {
 async fn remove(session: &Session, args: &UserRemove) -> Result<()> {
     remove_user(&session.fs, args).await?;
     session.print(&AccessResult::UserRemoved { user: &args.name, removed: true }, || {
-        format!("{} is removed, and its token and S3 keys have ended; its files stay", args.name)
+        format!("{} is removed, and its token and S3 keys are revoked; its files stay", args.name)
     })
 }
 

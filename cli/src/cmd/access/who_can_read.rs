@@ -29,7 +29,7 @@ fn as_text(found: &Readers, left_out: usize) -> String {
     let verb = if found.is_directory { "list" } else { "read" };
     let mut lines = vec![format!("Who can {verb} {}:", found.path)];
     lines.extend(found.readers.iter().map(row));
-    lines.extend((left_out > 0).then(|| format!("Left out: {left_out} who can't. --all says why.")));
+    lines.extend((left_out > 0).then(|| format!("Not listed: {left_out} who can't read. --all says why.")));
     lines.extend(found.notes.iter().cloned());
     lines.iter().map(|line| escape_controls(line)).collect::<Vec<_>>().join("\n")
 }

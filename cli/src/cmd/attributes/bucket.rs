@@ -191,7 +191,7 @@ pub(super) async fn change(fs: &Gfs, path: &str, entry: &Attributes, changes: &[
     }
     if !may_use_settings(fs).await? {
         return Err(anyhow!(
-            "only administrators set expire and public: ask one, or use S3 with a key from `gfs key create --manage {}`",
+            "only administrators can change the settings expire and public: ask one, or use S3 with a key from `gfs key create --manage {}`",
             shell_quote(path)
         ));
     }
@@ -225,7 +225,7 @@ pub(super) async fn note_after(
     let root = shell_quote(directory_above(path)?);
     if changes.iter().any(|setting| matches!(setting, Setting::Public(_))) {
         return Some(format!(
-            "this holds only at a gateway with `--root {root}`. For a part of a bucket, use \
+            "this takes effect only at a gateway with `--root {root}`. For a part of a bucket, use \
              `mc anonymous set download ALIAS/BUCKET/PREFIX/`, or `none`"
         ));
     }

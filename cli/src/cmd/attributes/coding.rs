@@ -42,7 +42,7 @@ fn merge(present: Option<Coding>, settings: &[Setting]) -> Result<Option<Coding>
             Ok(Some(coding.after(after.unwrap_or(coding.after)).racks(racks.unwrap_or(coding.racks))))
         }
         None if after.is_none() && racks.is_none() => Ok(coding),
-        None => Err("after and racks belong to a code: add one, such as code=4+2"),
+        None => Err("the settings after and racks need an erasure code: add one, such as code=4+2"),
     }
 }
 

@@ -131,7 +131,7 @@ impl TreeChange<'_> {
                 Ok(Some((path, step))) => self.record(path, step).await?,
                 Ok(None) => break,
                 Err(error) if failed_with!(error, VolumeUnavailable) => {
-                    let step = "the entries after it are unchanged, too: repeat the command when it is back";
+                    let step = "the remaining entries were not changed: run the command again when the volume is back";
                     self.outcome.report_and_check_given_up(&session.fs, top, &with_advice(error, step)).await;
                     break;
                 }

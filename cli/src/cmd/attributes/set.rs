@@ -44,7 +44,7 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
         return Err(usage_error("a code already covers the files below the directory: leave out -R"));
     }
     if args.recursive && args.changes.iter().any(|setting| matches!(setting, Setting::Private(_))) {
-        return Err(usage_error("a closed directory already hides everything below it: leave out -R"));
+        return Err(usage_error("a private directory already hides everything below it: leave out -R"));
     }
     let purpose = if args.changes.is_empty() { PathUse::Look } else { PathUse::Change };
     let paths = expand_patterns(fs, std::slice::from_ref(&args.path), purpose).await?;
@@ -57,7 +57,7 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
                 (as_json(path, &entry, &usage, &bucket), as_text(path, &entry, &usage));
             if entry.is_directory() && fs.is_private(path).await.unwrap_or(false) {
                 value.private = Some(true);
-                text.push_str("\n  private      on: new entries in it are closed to other users");
+                text.push_str("\n  private      on: other users can't access new entries in it");
             }
             return session.print(&value, || bucket.add_to_text(text, &usage));
         }
@@ -114,7 +114,7 @@ async fn note_open_entries(fs: &Gfs, path: &str) {
     if let Some(open) = std::pin::pin!(entries).next().await {
         let word = shell_quote(&format!("{}/{}", path.trim_end_matches('/'), open.name)).to_string();
         print_to_stderr(&format!(
-            "gfs: entries that exist stay open to other users: `gfs chmod o= {word}` closes one"
+            "gfs: existing entries stay open to other users: `gfs chmod o= {word}` makes one private"
         ));
     }
 }
@@ -128,7 +128,7 @@ async fn note_volumes_below(fs: &Gfs, directory: &Attributes) {
     for volume in fs.volumes_below(directory).await.unwrap_or_default() {
         let (path, word) = (escape_controls(&volume.path), shell_quote(&volume.path));
         print_to_stderr(&format!(
-            "gfs: this does not reach the volume {path}: `gfs set {word} ..` changes that one"
+            "gfs: this change does not apply to the volume {path}: `gfs set {word} ..` changes that one"
         ));
     }
 }
@@ -137,7 +137,7 @@ async fn note_volumes_below(fs: &Gfs, directory: &Attributes) {
 pub(crate) async fn change_one(fs: &Gfs, args: &Set, id: EntryId) -> Result<()> {
     let entry = fs.attributes(&args.path).await?;
     if entry.id != id {
-        bail!("{} was replaced meanwhile", args.path);
+        bail!("{} was replaced meanwhile: try again", args.path);
     }
     change_privacy(fs, &args.path, &args.changes).await?;
     coding::change(fs, &args.path, &entry, &args.changes).await?;

@@ -29,11 +29,12 @@ pub(crate) async fn change(
     expected: Option<EntryId>,
 ) -> Result<ObjectMetadata> {
     let (mut metadata, file) = ObjectMetadata::read(fs, path).await?;
-    ensure!(expected.is_none_or(|id| id == file.id), "{path} was replaced meanwhile");
+    ensure!(expected.is_none_or(|id| id == file.id), "{path} was replaced meanwhile: try again");
     metadata.tags.retain(|name, _| !args.remove.contains(name));
     for tag in &args.tags {
-        let (name, value) =
-            tag.split_once('=').ok_or_else(|| usage_error(format!("{tag:?} is no tag: write NAME=VALUE")))?;
+        let (name, value) = tag
+            .split_once('=')
+            .ok_or_else(|| usage_error(format!("{tag:?} is invalid: write NAME=VALUE")))?;
         metadata.tags.insert(name.to_owned(), value.to_owned());
     }
     if let Some(content_type) = &args.content_type {

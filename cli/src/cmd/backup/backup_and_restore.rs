@@ -177,7 +177,7 @@ async fn note_unless_unsound(admin: &Admin) -> Result<()> {
     if let Err(error) = noted
         && !failed_with!(error, NotUpgraded)
     {
-        tracing::warn!(%error, "the backup is complete, but the masters could not note its date");
+        tracing::warn!(%error, "the backup is complete, but the masters could not record its date");
     }
     Ok(())
 }
@@ -280,7 +280,7 @@ fn open_backup(
     match Decryptor::open(source, &read_private_keys(key)?) {
         Ok(Some(decryptor)) => Ok(Box::new(decryptor)),
         Ok(None) => Err(usage_error(format!(
-            "{} does not open this backup: it needs the private key whose public key was in {PUBLIC_KEYS_FILE} or \
+            "{} can't decrypt this backup: it needs the private key whose public key was in {PUBLIC_KEYS_FILE} or \
              --encrypt-to when it was made; `gfs backup-key FILE` shows the public key of a file",
             key.display()
         ))),
@@ -305,7 +305,7 @@ pub(crate) async fn restore(top: &TopSettings, args: &Restore) -> Result<()> {
     }
     if args.invited.is_some() {
         return Err(usage_error(
-            "--invited is for the backup of a volume, and this is one of the root group",
+            "--invited is for the backup of a volume, but this is a backup of the root group",
         ));
     }
     let access = if args.closed { raft::RestoredAccess::Closed } else { raft::RestoredAccess::AsInBackup };

@@ -31,7 +31,7 @@ pub(crate) async fn run(top: &TopSettings, args: &BackupKey) -> Result<()> {
         writeln!(
             std::io::stderr(),
             "{} is the private key. WITHOUT IT NO BACKUP CAN BE RESTORED: keep copies outside of the cluster.\n\
-             The public key belongs into {PUBLIC_KEYS_FILE} of each machine that makes backups.",
+             Put the public key into {PUBLIC_KEYS_FILE} of each machine that makes backups.",
             file.display()
         )?;
     }
@@ -61,7 +61,7 @@ fn read_key_lines(file: &Path) -> Result<Vec<String>> {
     let mut bytes = Vec::new();
     let read = std::fs::File::open(file).and_then(|open| open.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
     read.with_context(|| file.display().to_string())?;
-    let no_keys = || usage_error(format!("{} holds no keys of backups", file.display()));
+    let no_keys = || usage_error(format!("{} contains no backup keys", file.display()));
     let text = decode_utf8_or_utf16(&bytes).map_err(|_| no_keys())?;
     let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim());
     let lines: Vec<String> =
@@ -115,7 +115,7 @@ fn read_public_keys(file: &Path) -> Result<Vec<PublicKey>> {
 /// Refuses a private key given instead of a file name, so that no later error message prints the key.
 fn refuse_secret_in_flag(text: &str) -> Result<()> {
     if text.trim().to_ascii_uppercase().starts_with("AGE-SECRET-KEY-") {
-        return Err(usage_error("a private key belongs into a file: other users can see the command line"));
+        return Err(usage_error("put a private key into a file: other users can see the command line"));
     }
     Ok(())
 }

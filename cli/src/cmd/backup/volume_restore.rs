@@ -73,7 +73,7 @@ pub(super) async fn restore(
         raft::restore_with_access(source, data, listen, raft::RestoredAccess::AsInBackup, &environment)
             .await?;
     drop(progress);
-    let volume = founded.volume.as_ref().context("the backup names a volume, but has none")?;
+    let volume = founded.volume.as_ref().context("the backup is marked as a volume's, but has no volume")?;
     let announced =
         gfs_master::announce_restored_volume(data, listen, volume, &root_masters, &invited, &environment)
             .await;
@@ -83,7 +83,7 @@ pub(super) async fn restore(
             .with_context(|| format!("{error}; can't empty {}", data.display()))?;
         let error = anyhow::Error::from(error);
         let what =
-            format!("the backup of {path} is sound, but was not restored: {}", exit::message_of(&error));
+            format!("the backup of {path} is intact, but was not restored: {}", exit::message_of(&error));
         let step = "the root group must run at --masters, and a secured cluster \
                     needs --invited with what `gfs invite master` prints";
         return Err(error_with_advice(exit::code_of(&error), what, step));

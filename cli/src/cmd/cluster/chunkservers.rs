@@ -45,7 +45,7 @@ async fn revoke(session: &Session, args: &ServerRevoke) -> Result<()> {
     let server = ServerId::from_raw(args.server);
     session.fs.admin().revoke_server(server).await.map_err(explain_unknown_server)?;
     session.print(&ClusterResult::Revoked { revoked: args.server }, || {
-        format!("the key of {server} is refused; when `gfs fsck` finds nothing missing: `gfs server forget {server}`")
+        format!("the key of {server} is revoked; when `gfs fsck` finds nothing missing: `gfs server forget {server}`")
     })
 }
 
@@ -112,7 +112,7 @@ fn as_text(server: &ListedServer, disks: &[Disk], widths: ColumnWidths) -> Strin
         (_, Some(drain)) if status.alive || drain.is_safe_to_remove() => {
             show_drain(drain, server.drain_waits_for.as_deref())
         }
-        (Some(silent_ms), _) => format!("silent for {} s", silent_ms / 1000),
+        (Some(silent_ms), _) => format!("down for {} s", silent_ms / 1000),
         (None, _) => "not heard from".to_owned(),
     };
     let maintenance =
@@ -217,7 +217,7 @@ async fn drain(session: &Session, args: &ServerDrain) -> Result<()> {
         let drain = listed.and_then(|listed| Some((listed.drain?, listed.drain_waits_for)));
         let Some((drain, awaited)) = drain else {
             let what = format!("the drain of {server} was cancelled");
-            let step = "run the command again to restart it".to_owned();
+            let step = "run the command again to restart the drain".to_owned();
             return Err(ErrorWithAdvice { what, step, code: exit::OTHER }.into());
         };
         let is_over = drain.is_safe_to_remove() || args.no_wait;

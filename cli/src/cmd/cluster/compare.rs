@@ -55,16 +55,15 @@ pub(crate) async fn run(session: &Session, _: &ClusterCompare) -> Result<()> {
     if !comparison.silent_masters.is_empty() {
         let what =
             format!("{} did not answer, so not all states were compared", names(&comparison.silent_masters));
-        let step =
-            "`gfs master list` shows who is silent or behind: start it or wait for it, and compare again";
+        let step = "`gfs master list` shows which master is down or behind: start it or wait for it, and compare again";
         return Err(error_with_advice(exit::UNAVAILABLE, what, step));
     }
     if !comparison.faults.is_empty() {
         let step =
-            "see \"No master is named\" in docs/run/self-checks.md; a backup from before the fault is sound";
+            "see \"No master is named\" in docs/run/self-checks.md; a backup from before the fault is intact";
         return Err(error_with_advice(
             exit::CORRUPTION,
-            "the state is not sound, and no master can be blamed",
+            "the masters' metadata has faults, and no master can be blamed for them",
             step,
         ));
     }
@@ -92,7 +91,7 @@ fn as_text(comparison: &StateComparison, status: &CheckStatus) -> String {
             && comparison.silent_masters.is_empty()
             && status.odd_masters.is_empty()
         {
-            lines.push(format!("{RESUME} lets them go on"));
+            lines.push(format!("{RESUME} resumes them"));
         }
     }
     lines.join("\n")

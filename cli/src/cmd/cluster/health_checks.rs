@@ -48,7 +48,9 @@ impl Line {
 /// The headline, what may fail next, and each health check with its command.
 pub(crate) fn describe_health_checks(overview: &ClusterOverview) -> Vec<Line> {
     let mut lines = vec![Line { text: overview.headline(), color: Some(overview.color()) }];
-    lines.extend(overview.spare_servers().map(|spare| Line::plain(format!("What may fail next: {spare}."))));
+    lines.extend(
+        overview.spare_servers().map(|spare| Line::plain(format!("Can tolerate the loss of {spare}."))),
+    );
     lines.extend(describe_machines(overview).map(Line::plain));
     for finding in &overview.findings {
         let age = Duration::from_millis(overview.measured_at_ms.saturating_sub(finding.since_ms));
@@ -75,7 +77,7 @@ fn describe_machines(overview: &ClusterOverview) -> Option<String> {
             Some(format!("The cluster would not survive the loss of the machine {critical}."))
         }
         _ if overview.spare_chunkservers == Some(0) => Some(
-            "The cluster would not survive the loss of each machine, because no chunkserver may fail."
+            "The cluster might not survive the loss of a machine, because it can't spare a chunkserver."
                 .to_owned(),
         ),
         count => overview

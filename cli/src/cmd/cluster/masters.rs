@@ -136,7 +136,7 @@ pub(crate) fn describe_lag(details: &ClusterDetails, master: &MasterStatus) -> S
         _ if has_hanging_disk(details, master) => "its disk hangs".to_owned(),
         _ if master.address == details.status.leader => String::new(),
         (Some(lag), _) => format!("{lag} entries behind"),
-        (None, Some(silence)) => format!("silent for {} s", silence.as_secs()),
+        (None, Some(silence)) => format!("down for {} s", silence.as_secs()),
         (None, None) => "not heard from".to_owned(),
     }
 }
@@ -195,10 +195,10 @@ fn describe_fault_tolerance(details: &ClusterDetails) -> String {
         .filter(|master| !has_hanging_disk(details, master))
         .count();
     let spare = answering.saturating_sub(voters.len() / 2 + 1);
-    let more = if answering < voters.len() { "more " } else { "" };
+    let more = if answering < voters.len() { " more" } else { "" };
     match spare {
-        0 => format!("{}: no {more}master may fail", describe_voter_count(voters.len())),
-        spare => format!("{}: {spare} {more}may fail", describe_voter_count(voters.len())),
+        0 => format!("{}: can't tolerate the loss of any{more}", describe_voter_count(voters.len())),
+        spare => format!("{}: can tolerate the loss of {spare}{more}", describe_voter_count(voters.len())),
     }
 }
 
@@ -218,7 +218,7 @@ fn print_group_change(session: &Session, what: &str, master: MasterId, group: &[
     let count = group.iter().filter(|member| member.voter).count();
     session.print(&GroupChangeJson { change: BTreeMap::from([(what, master)]), voters: count }, || {
         let spare = count.saturating_sub(count / 2 + 1);
-        let may_fail = if spare == 0 { "none may fail".to_owned() } else { format!("{spare} may fail") };
+        let may_fail = if spare == 0 { "can't lose any".into() } else { format!("can lose {spare}") };
         format!("{} is {what}; {}: {may_fail}", master.name(), describe_voter_count(count))
     })
 }
@@ -359,7 +359,7 @@ async fn recover(top: &TopSettings, args: &MasterRecover) -> Result<()> {
     }
     if !args.give_up {
         if !(args.json || top.json) {
-            print_line("nothing was changed: --give-up makes this master the only one")?;
+            print_line("nothing was changed: add --give-up to make this master the only one")?;
         }
         return Ok(());
     }

@@ -61,6 +61,6 @@ pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Res
 async fn set_lost_after(session: &Session, time: Duration) -> Result<()> {
     session.fs.admin().set_lost_after(time).await?;
     session.print(&ClusterResult::LostAfter { lost_after_ms: u64::try_from(time.as_millis()).ok() }, || {
-        format!("replicas of a silent chunkserver are replaced after {}", show_rough_duration(time))
+        format!("replicas of a chunkserver that is down are replaced after {}", show_rough_duration(time))
     })
 }

@@ -55,7 +55,7 @@ pub(super) fn as_json<'a>(usage: &'a SpaceUsage, servers: &'a [ServerStatus]) ->
 
 pub(super) fn as_text(usage: &SpaceUsage, servers: &[ServerStatus]) -> String {
     let Some(age_ms) = usage.age_ms else {
-        return "the leader is adding up what the used space holds: run this again later".to_owned();
+        return "the leader is still calculating the space usage: run this again later".to_owned();
     };
     let parts = [
         (usage.file_bytes, "files and snapshots"),

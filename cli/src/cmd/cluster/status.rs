@@ -291,7 +291,7 @@ pub(crate) fn as_text(details: &ClusterDetails) -> String {
         format!("cluster {}, chunks of {}", status.cluster, show_bytes(status.chunk_bytes)),
         format!("leader {}, term {}, log index {}", status.leader, status.term, status.rev),
         format!(
-            "{} files and {} directories, including the trash; {} chunks: {}",
+            "files: {}, directories: {} (including the trash), chunks: {}; {}",
             status.files,
             status.directories,
             status.chunks,
@@ -315,7 +315,7 @@ pub(crate) fn as_text(details: &ClusterDetails) -> String {
     lines.extend(describe_old_versions(details));
     if details.date_ahead > DATE_AHEAD_MAX {
         lines.push(format!(
-            "the date that ends trash and sessions is {:.1} hours ahead of the masters' clocks, and stands still until then: \
+            "the clock by which trash and sessions expire is {:.1} hours ahead of the masters' clocks, and stands still until then: \
              deleted files are kept longer",
             details.date_ahead.as_secs_f64() / 3600.0
         ));
@@ -339,7 +339,7 @@ pub(crate) fn as_text(details: &ClusterDetails) -> String {
     for server in &status.servers {
         let state = match df::ms_since_heartbeat(server) {
             _ if server.alive => "alive".to_owned(),
-            Some(silent_ms) => format!("silent for {} s", silent_ms / 1000),
+            Some(silent_ms) => format!("down for {} s", silent_ms / 1000),
             None => "not heard from".to_owned(),
         };
         lines.push(format!(
@@ -411,7 +411,7 @@ mod tests {
             ClusterStatusReply { servers: vec![server(u64::MAX), server(7000)], ..Default::default() };
         let details = ClusterDetails::from(status);
         let text = as_text(&details);
-        assert!(text.contains(" not heard from ") && text.contains(" silent for 7 s "), "{text}");
+        assert!(text.contains(" not heard from ") && text.contains(" down for 7 s "), "{text}");
         let json = json!(as_json(&details));
         let silent = |at: usize| json["chunkservers"][at]["last_heartbeat_ms"].clone();
         assert_eq!((silent(0), silent(1)), (Value::Null, 7000.into()));
@@ -424,7 +424,7 @@ mod tests {
         details.status.leader = "m1".to_owned();
         details.silences = vec![(MasterId::from_raw(2), Duration::from_secs(30))];
         let text = as_text(&details);
-        assert!(text.contains("silent for 30 s") && !text.contains("behind"), "{text}");
+        assert!(text.contains("down for 30 s") && !text.contains("behind"), "{text}");
     }
 
     #[test]
@@ -484,7 +484,7 @@ mod tests {
         let server = ServerId::from_raw(1);
         type Problem<'a> = (&'a str, &'a dyn Fn(&mut ClusterDetails));
         let problems: [Problem<'_>; 20] = [
-            (" chunks: still counting their replicas", &|details| details.status.counted = false),
+            ("; still counting their replicas", &|details| details.status.counted = false),
             (" 3 with too few replicas", &|details| details.status.chunks_below_goal = 3),
             (" 2 without a live replica", &|details| details.status.chunks_without_replica = 2),
             (" 4 in too few racks", &|details| details.chunks_misplaced = 4),

@@ -31,11 +31,11 @@ pub(crate) fn describe_health(volume: &VolumeOverview) -> String {
     match (volume.silent_ms, volume.spare_masters) {
         (None, _) => "not heard from".to_owned(),
         (Some(ms), _) if volume.leader.is_empty() => {
-            format!("silent for {}", show_rough_duration(Duration::from_millis(ms)))
+            format!("down for {}", show_rough_duration(Duration::from_millis(ms)))
         }
         (_, None) => format!("{} leads", volume.leader),
-        (_, Some(0)) => format!("{} leads, none may fail", volume.leader),
-        (_, Some(spare)) => format!("{} leads, {spare} may fail", volume.leader),
+        (_, Some(0)) => format!("{} leads, can't lose a master", volume.leader),
+        (_, Some(spare)) => format!("{} leads, can lose {spare}", volume.leader),
     }
 }
 

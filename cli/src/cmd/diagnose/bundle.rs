@@ -63,7 +63,7 @@ pub(crate) async fn run(top: &TopSettings, args: &Bundle) -> Result<()> {
         let missing = match &failure {
             Some(why) => format!("\nNo server could be asked: {why}"),
             None if silent.is_empty() => String::new(),
-            None => format!("\nSilent: {}. Add their logs by hand.", silent.join(", ")),
+            None => format!("\nNot responding: {}. Add their logs by hand.", silent.join(", ")),
         };
         format!(
             "Wrote {}, about {}. Read it before you send it.{missing}",
@@ -91,7 +91,7 @@ async fn write_bundle(settings: CommandSettings, out: &mut impl Write) -> Result
     writeln!(out, "by: gfs {}\nmasters: {masters}", args::version())?;
     writeln!(
         out,
-        "It has no secrets, and no names of files or users. The servers that were silent are listed at its end."
+        "It has no secrets, and no names of files or users. The servers that did not respond are listed at its end."
     )?;
     if session.as_ref().is_ok_and(|session| !session.fs.known_volumes().is_empty()) {
         writeln!(out, "It does have the paths of the volumes.")?;
@@ -113,7 +113,7 @@ async fn write_bundle(settings: CommandSettings, out: &mut impl Write) -> Result
                     write_report(&report, has_few || process.is_master(), out)?;
                 }
                 Err(error) => {
-                    writeln!(out, "silent: {}", describe_silence(&error))?;
+                    writeln!(out, "not responding: {}", describe_silence(&error))?;
                     attendance.silent.push(name);
                 }
             }
@@ -124,7 +124,7 @@ async fn write_bundle(settings: CommandSettings, out: &mut impl Write) -> Result
         None if attendance.silent.is_empty() => "none".to_owned(),
         None => attendance.silent.join("\n"),
     };
-    writeln!(out, "\n# Silent servers\n\n{silent}")?;
+    writeln!(out, "\n# Servers that did not respond\n\n{silent}")?;
     out.flush()?;
     Ok(attendance)
 }

@@ -39,7 +39,7 @@ pub(crate) async fn run(session: &Session, args: &Explain) -> Result<()> {
         progress.say(&format!("{path}: {length}{}", count_of(first.chunk_count.into(), "chunk")))?;
         progress.explain_file(path, &entry, first, None).await?;
     } else {
-        progress.say(&format!("{path}: no regular file, so only the masters store it"))?;
+        progress.say(&format!("{path}: not a regular file, so only the masters store it"))?;
     }
     session.print(&progress.summary.to_json(), || progress.summary.to_text(args.all))
 }

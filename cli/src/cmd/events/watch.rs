@@ -83,7 +83,7 @@ async fn next_event(events: &mut Events, args: &Watch) -> Result<Option<Event>> 
         if error.kind() != ErrorKind::Unavailable {
             return Err(error.into());
         }
-        tracing::warn!(%error, "can't read changes; asking again");
+        tracing::warn!(%error, "can't read changes; retrying");
         tokio::time::sleep(RETRY_PAUSE).await;
     }
     Ok(events.next().await?)

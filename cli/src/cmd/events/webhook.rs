@@ -47,7 +47,7 @@ async fn add(session: &Session, args: &WebhookAdd) -> Result<()> {
     webhook.authorities = args.ca.as_deref().map(|file| read_text("--ca", file)).transpose()?;
     match webhooks::add(&session.fs, &webhook, args.replace).await {
         Err(error) if failed_with!(error, AlreadyExists) => {
-            let step = "add --replace to give it this address";
+            let step = "add --replace to change its URL";
             return Err(error_with_advice(EXISTS, format!("the webhook {name} exists already"), step));
         }
         added => added?,

@@ -21,7 +21,7 @@ const HEADINGS: [&str; 6] = ["STATE", "FOR", "LOCK", "SESSION", "CLIENT", "PATH"
 pub(crate) async fn run(session: &Session, args: &Locks) -> Result<()> {
     if let Some(holder) = args.end {
         end_holder(&session.fs, holder).await?;
-        let text = || format!("ended {holder}; its locks pass on in a few seconds");
+        let text = || format!("evicted {holder}; its locks are released in a few seconds");
         return session.print(&FileResult::SessionEnded { session: holder.raw() }, text);
     }
     let list = fetch(&session.fs, &normalize_path(args.path.as_deref().unwrap_or("/"))).await?;
@@ -31,9 +31,7 @@ pub(crate) async fn run(session: &Session, args: &Locks) -> Result<()> {
         print_line(&as_table(&list.locks))?;
     }
     if list.is_cut {
-        print_to_stderr(
-            "gfs: there are more locks than one list holds: `gfs locks FILE` shows those of one file",
-        );
+        print_to_stderr("gfs: there are too many locks to list: `gfs locks FILE` shows those of one file");
     }
     Ok(())
 }
@@ -121,7 +119,8 @@ fn as_json(lock: &ListedLock) -> LockJson<'_> {
 fn as_cells(lock: &ListedLock) -> [String; 6] {
     let rough = |ms| show_rough_duration(Duration::from_millis(ms));
     let is_silent = !lock.is_ended && lock.silent_ms >= SILENCE_SHOWN_MS;
-    let silence = if is_silent { format!(", silent for {}", rough(lock.silent_ms)) } else { String::new() };
+    let silence =
+        if is_silent { format!(", not responding for {}", rough(lock.silent_ms)) } else { String::new() };
     let bytes = match lock.end {
         _ if !lock.is_fcntl => String::new(),
         Some(end) => format!(", bytes {}-{}", lock.start, end.saturating_sub(1)),
@@ -166,9 +165,9 @@ mod tests {
         (waiting.file, waiting.session, waiting.is_waiting, waiting.name) =
             (5, 18, true, "client b/2".to_owned());
         expect_test::expect![[r"
-            STATE                  FOR   LOCK                    SESSION  CLIENT                PATH
-            held, silent for 12 s  90 s  exclusive, bytes 10-19  k7       mount \u{1b}/1 (ann)  /a\nb
-            waiting                0 s   shared                  k18      client b/2            e5 (deleted)"]]
+            STATE                          FOR   LOCK                    SESSION  CLIENT                PATH
+            held, not responding for 12 s  90 s  exclusive, bytes 10-19  k7       mount \u{1b}/1 (ann)  /a\nb
+            waiting                        0 s   shared                  k18      client b/2            e5 (deleted)"]]
         .assert_eq(&as_table(&[held, waiting]));
     }
 }

@@ -109,7 +109,7 @@ fn start_error(program: &OsStr, error: &std::io::Error) -> anyhow::Error {
     error_with_advice(
         if is_missing { exit::COMMAND_NOT_FOUND } else { exit::COMMAND_NOT_RUNNABLE },
         format!("can't run {}: {error}", program.display()),
-        "the first word after -- is a program of this machine; for a line of the shell write `-- sh -c 'LINE'`",
+        "the first word after -- must be a local program; for a shell command line, write `-- sh -c 'LINE'`",
     )
 }
 
@@ -117,7 +117,7 @@ fn lost_error(path: &str, consequence: &str) -> anyhow::Error {
     error_with_advice(
         exit::LOCK_LOST,
         format!("the lock on {path} was lost, {consequence}"),
-        "the masters were out of reach, or an administrator has ended this holder or its token; check what the command has left, \
+        "the masters were unreachable, or an administrator evicted this holder or revoked its token; check the command's results, \
          then run it again",
     )
 }

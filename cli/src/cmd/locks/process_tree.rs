@@ -83,7 +83,7 @@ fn send(processes: &HashSet<Process>, signal: Signal) {
         {
             tracing::warn!(
                 process = process.id.as_raw_nonzero().get(),
-                "can't end a process of another user"
+                "can't kill a process of another user"
             );
         }
     }

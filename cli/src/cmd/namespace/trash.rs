@@ -96,7 +96,7 @@ pub(super) async fn not_in_trash_error(
     let what = format!("{path}: not in the trash{which}; it may have expired");
     let step = match session.fs.identity().await.is_ok_and(|identity| identity.user.is_some()) {
         true => {
-            "`gfs trash list` shows what you can restore; what others have deleted, its owner or an administrator can"
+            "`gfs trash list` shows what you can restore; for what others have deleted, ask its owner or an administrator"
         }
         false => "`gfs trash list` shows what can be restored",
     };

@@ -65,7 +65,7 @@ impl Aside<'_> {
             }
             Box::pin(self.keep_file(&format!("{path}{below}"), file, since_ms))
                 .await
-                .with_context(|| format!("can't keep {path}{below} aside"))
+                .with_context(|| format!("can't set aside a copy of {path}{below}"))
         };
         let found = self.fs.find(path).kind(Kind::File).stream().map_err(anyhow::Error::from);
         found

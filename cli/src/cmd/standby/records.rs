@@ -26,7 +26,7 @@ pub(super) fn encode(record: &impl Serialize) -> Result<Vec<u8>> {
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let Versioned { format, record } =
         serde_json::from_slice::<Versioned<serde_json::Value>>(bytes).context("it is damaged")?;
-    ensure!(format == FORMAT, "a newer release has written it: use that release");
+    ensure!(format == FORMAT, "it was written by a newer release: use that release");
     serde_json::from_value(record).context("it is damaged")
 }
 

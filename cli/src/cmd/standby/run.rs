@@ -169,14 +169,14 @@ impl Copier<'_> {
     async fn examine(&self) -> Result<Start> {
         let (primary, standby) = (Store(self.primary), Store(self.standby));
         if self.primary.cluster_id() == self.standby.cluster_id() {
-            return Err(usage_error("--from and --to lead to the same cluster").context(Refused));
+            return Err(usage_error("--from and --to point to the same cluster").context(Refused));
         }
         primary.find_directory().await.context("the primary")?;
         let (of_primary, of_standby) =
             (primary.promotion().await?.unwrap_or_default(), standby.promotion().await?.unwrap_or_default());
         // Guard old_primary_returns: its service must not undo what was done since the promotion.
         if of_standby.generation > of_primary.generation {
-            let step = "exchange --from and --to; if the promotion was only a test, run `gfs rm -r /.gfs/standby` on the standby";
+            let step = "swap --from and --to; if the promotion was only a test, run `gfs rm -r /.gfs/standby` on the standby";
             return Err(refusal("the cluster of --to was promoted, and is the primary now".to_owned(), step));
         }
         if of_primary.generation > 0 && of_primary.finished_ms.is_none() {
@@ -192,7 +192,7 @@ impl Copier<'_> {
         }) {
             return Err(refusal(
                 "the cluster of --from is the standby of the cluster of --to".to_owned(),
-                "exchange --from and --to, or first run `gfs standby promote` on the standby",
+                "swap --from and --to, or first run `gfs standby promote` on the standby",
             ));
         }
         let last =
@@ -230,7 +230,7 @@ impl Copier<'_> {
         for path in earlier.iter().filter(|path| !is_chosen(path) && !self.args.drop_others) {
             if self.primary.exists(*path).await? {
                 let step = "name all directories in one command, or add --drop-others";
-                return Err(refusal(format!("the last copy has {path}, and the new one would not"), step));
+                return Err(refusal(format!("the last copy has {path}, but the new one would not"), step));
             }
         }
         let outgoing = Outgoing::new(self.primary, self.standby.cluster_id());
@@ -325,7 +325,7 @@ impl Copier<'_> {
             }
         }
         anyhow::bail!(
-            "the users, keys or bucket settings of the primary change all the time: the next run tries again"
+            "the users, keys or bucket settings of the primary keep changing: the next run tries again"
         )
     }
 

@@ -86,7 +86,7 @@ impl Store<'_> {
         match self.0.lock(path_in_store("lock")).wait(LOCK_TIMEOUT).await {
             Err(error) if error.kind() == ErrorKind::Locked => Err(with_advice(
                 error,
-                "another `gfs standby` is at work there: stop it, or try again when it has ended",
+                "another `gfs standby` is running on the standby: stop it, or try again when it has ended",
             )),
             taken => Ok(taken?),
         }

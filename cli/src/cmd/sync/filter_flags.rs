@@ -53,7 +53,7 @@ fn read_list(path: &Path) -> Result<String> {
     // A list in another encoding would silently protect nothing.
     let list = decode_utf8_or_utf16(&bytes).map_err(usage_error)?;
     if list.contains('\0') {
-        Err(usage_error("this is no text file: write one pattern on each line"))
+        Err(usage_error("this is not a text file: write one pattern on each line"))
     } else {
         Ok(list)
     }

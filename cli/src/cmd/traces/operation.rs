@@ -18,7 +18,7 @@ const HOPS_MAX: usize = 4;
 const GRANTING_CALLS: [&str; 2] = ["Master/AddChunk", "Master/FindLease"];
 
 /// The error in the span of a call whose caller did not wait for the answer.
-pub(super) const CALLER_LEFT: &str = "the caller left";
+pub(super) const CALLER_LEFT: &str = "the caller gave up";
 
 /// Time that went to one place, with the names of its processes.
 #[derive(Clone, PartialEq, Eq, Debug)]

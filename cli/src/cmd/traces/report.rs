@@ -83,7 +83,7 @@ pub(super) fn explain(operation: &Operation, found: &TrailNotes) -> String {
         vec![format!("{}: {} by {}, {age}, took {took}{outcome}", operation.trace_id, main.call, main.by)];
     if !main.is_operation {
         lines.push(
-            "That is its worst call. The client has told nothing: it was quick, still runs, or was cut off."
+            "That is its worst call. The client has sent no trace: it was quick, still runs, or was cut off."
                 .to_owned(),
         );
     }

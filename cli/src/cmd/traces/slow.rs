@@ -23,7 +23,7 @@ const SINCE_MAX: Duration = Duration::from_secs(3600);
 pub(crate) async fn run(top: &TopSettings, args: &args::Slow) -> Result<()> {
     if args.since > SINCE_MAX {
         return Err(usage_error(
-            "--since: the servers keep their spans for 1h; `gfs slow --follow` collects them for longer",
+            "--since can be at most 1h, which is how long the servers keep their spans; `gfs slow --follow` collects them for longer",
         ));
     }
     let collector = args.otlp.as_deref().map(Collector::parse).transpose()?;

@@ -20,14 +20,14 @@ pub(crate) async fn run(top: &TopSettings, args: &args::Stats) -> Result<()> {
     let reading = tokio::task::spawn_blocking(move || MountStatistics::read(&mount));
     let refuse = |code, what: &str, step| Err(error_with_advice(code, format!("{shown}: {what}"), step));
     let Ok(read) = tokio::time::timeout(TIMEOUT, reading).await else {
-        let step = "name the mount point itself, which needs no cluster; if you have, see whether its process is stopped";
+        let step = "give the mount point itself, not a path below it; if you did, check whether the mount's process is stopped";
         return refuse(exit::UNAVAILABLE, "the mount does not answer", step);
     };
     match read? {
         Ok(statistics) => print_unsorted(args.json || top.json, &statistics, || to_text(&statistics)),
         Err(error) if error.kind() == ErrorKind::Unsupported => refuse(
             exit::USAGE,
-            "no mount of gfs is there, or one of an older release",
+            "this is not a gfs mount, or the mount runs an older release",
             "`findmnt -t fuse.gfs` lists the mounts; `gfs mount --replace DIR` upgrades one",
         ),
         Err(error) if error.kind() == ErrorKind::WouldBlock => refuse(

@@ -62,7 +62,7 @@ impl Cause {
     pub(super) fn verdict(&self, older: &[String]) -> String {
         match (&self.common_end, self.share.verdict(older)) {
             _ if let Some(directory) = &self.hanging_directory => format!("the disk {directory} hangs"),
-            (Some(end), verdict) => format!("{verdict}: {} is at an end of all slow links", full_name(end)),
+            (Some(end), verdict) => format!("{verdict}: all slow links involve {}", full_name(end)),
             (None, _) if self.lacks_majority => "no majority of the masters answered in time".to_owned(),
             (None, verdict) => verdict.to_owned(),
         }
@@ -131,7 +131,7 @@ impl Share {
             "on the machine of {at}, `iostat -x 1` and `dmesg` show whether the disk is overloaded or failing"
         );
         let look_at_load =
-            format!("on the machine of {at}, `top` shows whether it lacks processors or memory");
+            format!("on the machine of {at}, `top` shows whether it is short of CPU or memory");
         let hand_over = "`gfs master transfer-leader` lets another master lead";
         match (self.place, kind_of(at)) {
             (Place::Disk, Process::Chunkserver) => {
@@ -144,7 +144,7 @@ impl Share {
             ),
             (Place::Queue, Process::Master) => format!("{look_at_load}; {hand_over}"),
             (Place::Work, Process::Master) => {
-                format!("`gfs cluster status` shows whether a server is silent or slow; if none is: {look_at_load}")
+                format!("`gfs cluster status` shows whether a server is down or slow; if none is: {look_at_load}")
             }
             (Place::Queue, _) | (Place::Work, Process::Chunkserver) => look_at_load,
             (Place::Work, Process::Client) => {

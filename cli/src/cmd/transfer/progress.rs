@@ -231,10 +231,9 @@ impl Progress {
                 0 => String::new(),
                 count => format!("; {count} were complete already"),
             };
-            let (files, bytes, seconds) = (totals.files, show_bytes(totals.bytes), totals.seconds);
-            print_to_stderr(&format!(
-                "{verb} {files} files, {bytes} in {seconds:.1} s ({speed:.0} MB/s){before}"
-            ));
+            let files = gfs_proto::text::count_of(totals.files, "file");
+            let (bytes, seconds) = (show_bytes(totals.bytes), totals.seconds);
+            print_to_stderr(&format!("{verb} {files}, {bytes} in {seconds:.1} s ({speed:.0} MB/s){before}"));
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ struct Doomed {
 pub(crate) async fn run(session: &Session, args: &Rm) -> Result<()> {
     let fs = &session.fs;
     if args.id.is_some() && args.paths.len() > 1 {
-        return Err(usage_error("--id names a version of one file: give one path"));
+        return Err(usage_error("--id names a version of one file: give exactly one path"));
     }
     // Patterns match only current files, so paths are taken as typed.
     for_each_path(literal_paths(&args.paths), leader_probe(fs), async |path| {

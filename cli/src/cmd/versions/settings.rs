@@ -39,7 +39,7 @@ pub(crate) async fn change(fs: &Gfs, path: &str, directory: &Attributes, changes
         return Ok(());
     };
     if versioning.is_some_and(|versioning| versioning != Versioning::On) {
-        return Err(usage_error("a locked directory keeps its versions on: leave out versions="));
+        return Err(usage_error("a directory with an object lock needs versioning: leave out versions="));
     }
     // A lock is for good, so it must be asked for by name.
     if directory.object_lock.is_none() && !changes.contains(&Setting::Lock) {

@@ -83,7 +83,7 @@ async fn wait_until_gone(admin: &Admin, volume: &Volume) -> Result<()> {
     };
     tokio::time::timeout(LEAVING_TIMEOUT, gone).await.unwrap_or_else(|_| {
         let step = "`gfs cluster status` shows whether the root group keeps changing its leader";
-        Err(error_with_advice(exit::UNAVAILABLE, format!("{} is still leaving", volume.path), step))
+        Err(error_with_advice(exit::UNAVAILABLE, format!("{} is still being removed", volume.path), step))
     })
 }
 
@@ -92,7 +92,7 @@ pub(super) async fn attach(session: &Session, args: &VolumeAttach) -> Result<()>
     let masters = if args.at.is_empty() { Vec::new() } else { address::parse_list("--at", &args.at)? };
     admin.attach_volume(&path, &masters).await.map_err(|error| match error {
         _ if failed_with!(error, NotADirectory) => {
-            exit::with_advice(error, "the volume needs this path: `gfs mv` moves away what is there")
+            exit::with_advice(error, "the volume needs this path: move the existing entry with `gfs mv`")
         }
         _ => error.into(),
     })?;

@@ -131,7 +131,7 @@ fn draw_curve(values: impl Iterator<Item = Option<f64>> + Clone) -> String {
 fn describe_master(master: &MasterOverview, width: usize) -> Line {
     let state = match (master.lag, master.silent_ms) {
         (Some(lag), _) => format!("{} behind", show_count(lag)),
-        (None, Some(ms)) => format!("silent for {}", show_rough_duration(Duration::from_millis(ms))),
+        (None, Some(ms)) => format!("down for {}", show_rough_duration(Duration::from_millis(ms))),
         (None, None) => "not heard from".to_owned(),
     };
     let text =

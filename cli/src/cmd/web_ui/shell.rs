@@ -191,7 +191,7 @@ async fn change_access(fs: &Gfs, command: &Command, line: &CommandLine) -> Resul
 /// The entry at a path, if it is the one that the user has seen.
 async fn shown_entry(fs: &Gfs, path: &str, id: EntryId) -> Result<Attributes> {
     let entry = fs.attributes(At::from(path).itself()).await?;
-    ensure!(entry.id == id, "{path} was replaced meanwhile");
+    ensure!(entry.id == id, "{path} was replaced meanwhile: try again");
     Ok(entry)
 }
 

@@ -76,7 +76,7 @@ impl Scope {
         match self.await_volumes().await {
             Err(Error::NotLoggedIn { .. }) => {
                 tracing::warn!(
-                    "can't wait for the volumes, because the change has ended this client's token"
+                    "can't wait for the volumes to apply the change, because it has revoked this client's token"
                 );
                 Ok(())
             }

@@ -54,9 +54,7 @@ impl FromStr for EventBookmark {
 
     fn from_str(text: &str) -> Result<Self> {
         Self::parse_text(text.trim_start_matches('\u{feff}').trim()).ok_or_else(|| {
-            Error::invalid_input(
-                "this text is no bookmark of a watcher, is damaged, or was written by a newer release",
-            )
+            Error::invalid_input("invalid watcher bookmark: it is mistyped, damaged, or from a newer release")
         })
     }
 }

@@ -81,7 +81,7 @@ impl Watch {
         let Self { fs, path, after } = self;
         let cluster = fs.cluster_id();
         if after.as_ref().is_some_and(|after| after.cluster != cluster) {
-            return Err(Error::invalid_input("the bookmark is of another cluster: watch without it"));
+            return Err(Error::invalid_input("the bookmark belongs to another cluster: watch without it"));
         }
         let watched = fs.begin_watching(&At::from(&path)).await?;
         let directory = EntryId::from_raw(watched.directory);

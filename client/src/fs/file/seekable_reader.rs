@@ -190,7 +190,7 @@ impl AsyncSeek for SeekableReader {
 
 fn moved_by(position: u64, distance: i64) -> io::Result<u64> {
     let outside =
-        || io::Error::new(io::ErrorKind::InvalidInput, "the position would be negative or too large");
+        || io::Error::new(io::ErrorKind::InvalidInput, "the seek position would be negative or too large");
     position.checked_add_signed(distance).ok_or_else(outside)
 }
 

@@ -193,7 +193,7 @@ impl HostLocks {
         if core.masters.sessions.has_locks()
             && let Err(error) = core.masters.end_session_with_locks(saved, CLOSE_TIMEOUT).await
         {
-            tracing::warn!(%error, "can't give the locks back: other hosts get them after 33 seconds");
+            tracing::warn!(%error, "can't release the locks: other hosts get them after 33 seconds");
         }
     }
 }

@@ -177,7 +177,7 @@ impl FromStr for Bookmark {
 
     fn from_str(text: &str) -> Result<Self> {
         Self::parse_text(text).ok_or_else(|| {
-            Error::invalid_input("this text is no bookmark, is damaged, or was written by a newer release")
+            Error::invalid_input("invalid log bookmark: it is mistyped, damaged, or from a newer release")
         })
     }
 }

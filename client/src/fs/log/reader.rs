@@ -417,7 +417,7 @@ impl Records {
         let length =
             run_read(&self.path, OpenFile::by_id(&self.fs.core_of_id(entry.id), entry.id).len()).await?;
         if position > length {
-            let what = format!("{}, which has {length} bytes and not {position} any more,", self.path);
+            let what = format!("{}, which has shrunk from {position} to {length} bytes,", self.path);
             return Err(Error::from(Cause::Changed { what }).with_path(&self.path));
         }
         let older = found.iter().filter(|file| !file.is_current).map(|file| file.age).max();

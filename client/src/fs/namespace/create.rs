@@ -205,7 +205,7 @@ impl Gfs {
                 Error::from(Cause::NotFound { what }).with_path(at)
             }
             Ok(_) | Err(_) => {
-                let what = format!("{at}, which other clients keep making and removing,");
+                let what = format!("{at}, which other clients keep creating and removing,");
                 Error::from(Cause::Busy { what }).with_path(at)
             }
         }

@@ -89,7 +89,7 @@ impl Share {
             };
             let reply = self.fs.core().masters.ask_upgraded_leader(rpc!(sharing.add_link(request))).await?;
             let authority = reply.contact.unwrap_or_default().authorities.pop();
-            let authority = authority.ok_or_else(|| Cause::internal("the masters have named no CA"))?;
+            let authority = authority.ok_or_else(|| Cause::internal("the masters sent no CA fingerprint"))?;
             let link = ShareLink::from_wire(reply.link.unwrap_or_default());
             Ok(NewShareLink { link, secret: LinkSecret::new(secret, Fingerprint::of(&authority)) })
         };

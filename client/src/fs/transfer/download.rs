@@ -97,7 +97,7 @@ impl Gfs {
         let at = at.into();
         let bytes = self.read(&at).await?;
         let text = String::from_utf8(bytes.into());
-        text.map_err(|error| Error::invalid_input(format!("the file is no text: {error}")).with_path(at))
+        text.map_err(|error| Error::invalid_input(format!("the file is not UTF-8: {error}")).with_path(at))
     }
     /// Writes a file to any `AsyncWrite`, and returns the attributes that it had at the start. They reflect all
     /// writes that were acknowledged before the call, unless the connection has a `max_staleness`.

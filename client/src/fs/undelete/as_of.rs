@@ -26,7 +26,7 @@ type Made<'a> = BTreeMap<&'a str, EntryId>;
 
 fn address_in(made: &Made<'_>, key: &str) -> Result<At> {
     let (directory, name) = key.rsplit_once('/').unwrap_or(("", key));
-    let id = made.get(directory).ok_or_else(|| Cause::internal("a directory of the copy was not made"))?;
+    let id = made.get(directory).ok_or_else(|| Cause::internal("a directory of the copy was not created"))?;
     Ok((*id, name).into())
 }
 
@@ -42,7 +42,7 @@ impl Undelete {
         let refuse = |why: &str| Err(Cause::bad_argument(format!("{path}: {why}")).into());
         if self.target == *path || self.id.is_some() || self.since.is_some() {
             return refuse(
-                "an earlier state is copied to a new path, which must be given, and takes neither an id nor a start",
+                "restoring an earlier state needs a different target path, and can't be combined with an id or a start time",
             );
         }
         if to_ms(time) > fs.core().environment.clock.wall().plus(CLOCKS_DIFFER).raw() {
@@ -62,7 +62,7 @@ impl Undelete {
         missing.extend(Box::pin(self.find_unplaced(&past)).await?);
         if past.files().next().is_none() {
             return match missing.is_empty() {
-                true => refuse("no file with a version was below it at that time"),
+                true => refuse("it contained no versioned file at that time"),
                 false => Ok(Undeleted { below: missing, ..Undeleted::default() }),
             };
         }
@@ -92,7 +92,7 @@ impl Undelete {
                 let ms: u64 = ms.parse().unwrap_or(0);
                 let (target, seconds, rest) = (&self.target, ms / 1000, ms % 1000);
                 let what = format!(
-                    "{target} is an unfinished copy of another time: continue it with the time @{seconds}.{rest:03}, or remove it"
+                    "{target} is an unfinished copy of another point in time: continue it with the time @{seconds}.{rest:03}, or remove it"
                 );
                 Err(Cause::bad_argument(what).into())
             }
@@ -162,7 +162,7 @@ impl Undelete {
             for Deletion { remains, id, .. } in newest_first {
                 let why = match remains {
                     Remains::File | Remains::HardLink if !past.has_file(key) => {
-                        "it has left no version, and is"
+                        "it has no old version, but is"
                     }
                     Remains::Version { .. } if !past.has_file_or_marker(key) => {
                         "its version was removed, and is"
@@ -209,7 +209,7 @@ impl Undelete {
             let Some((path, (directory, _))) =
                 path.as_ref().and_then(|path| Some((path, path.rsplit_once('/')?)))
             else {
-                let what = format!("it was renamed too often to tell its path at that time: {step}");
+                let what = format!("it was renamed too often to determine its path at that time: {step}");
                 unplaced.push(self.failure_below(last_key, *id, what));
                 continue;
             };

@@ -83,7 +83,7 @@ impl Sessions {
         }
         if window.locks.mark != 0 && self.environment.clock.moment() >= window.locks.valid_until {
             return Err(Error::Busy {
-                what: "the leader, which has to confirm the locks of this client,".to_owned(),
+                what: "the leader has not confirmed this client's locks recently, so it".to_owned(),
             });
         }
         Ok(window.locks.mark)

@@ -294,7 +294,7 @@ fn select_listed_parts(
         let data = if stored.is_in_place { place() } else { None };
         pieces.push(SelectedPart { stored, offset, data });
         offset =
-            offset.checked_add(length).ok_or_else(|| s3_error!(EntityTooLarge, "the parts are too long"))?;
+            offset.checked_add(length).ok_or_else(|| s3_error!(EntityTooLarge, "the object is too large"))?;
     }
     let is_short = |piece: &SelectedPart| piece.stored.part.length < PART_BYTES_MIN;
     if pieces.split_last().is_some_and(|(_, others)| others.iter().any(is_short)) {

@@ -122,7 +122,7 @@ fn parse_default(sent: dto::DefaultRetention) -> S3Result<DefaultRetention> {
             Ok(DefaultRetention::new(mode, Duration::from_secs(u64::from(positive(days)?) * DAY_SECONDS)))
         }
         (None, Some(years)) => Ok(DefaultRetention::years(mode, positive(years)?)),
-        _ => Err(s3_error!(MalformedXML, "a default retention has either Days or Years")),
+        _ => Err(s3_error!(MalformedXML, "a default retention must have either Days or Years")),
     }
 }
 

@@ -88,7 +88,7 @@ impl Gateway {
             _ => {
                 return Err(s3_error!(
                     MalformedXML,
-                    "a retention has a RetainUntilDate, and the Mode GOVERNANCE or COMPLIANCE"
+                    "a retention must have a RetainUntilDate, and the Mode GOVERNANCE or COMPLIANCE"
                 ));
             }
         };

@@ -36,7 +36,7 @@ impl Gateway {
                 Err(error) if *error.code() != S3ErrorCode::NoSuchKey => Err(error),
                 Ok(_) | Err(_) => Err(s3_error!(
                     AccessDenied,
-                    "this is not the current version: the policy must allow {action} for others"
+                    "this is not the current version: the policy must allow {action} for older versions"
                 )),
             };
         }
@@ -122,7 +122,7 @@ impl Gateway {
                 Ok(false) | Err(_) => unreached = place,
             }
         }
-        Err(s3_error!(ServiceUnavailable, "the versions of this key change again and again: try again"))
+        Err(s3_error!(ServiceUnavailable, "other clients keep changing the versions of this key: try again"))
     }
 
     /// Whether a policy lets the request reach a version. The lookup by path follows links, and the directories of an old

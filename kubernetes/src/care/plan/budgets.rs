@@ -47,7 +47,7 @@ pub(super) fn masters_obstacle(facts: &Facts, count: u32) -> Option<String> {
     let mut silent = others.filter(|master| master.votes() && !master.is_caught_up());
     (0..count).find_map(of_pod).or_else(|| {
         silent.next().map(|master| {
-            format!("the master at {} is silent or behind; see `gfs master list`", master.address)
+            format!("the master at {} is down or behind; see `gfs master list`", master.address)
         })
     })
 }
@@ -60,7 +60,7 @@ pub(in crate::care) fn judge_chunkservers(facts: &Facts) -> Verdict {
         match (group.is_ready(ordinal), status.chunkserver(ordinal)) {
             (true, Some(server)) if server.alive => {}
             (true, _) => {
-                return Verdict::Closed(format!("the leader doesn't hear from {}", group.pod_name(ordinal)));
+                return Verdict::Closed(format!("no heartbeats arrive from {}", group.pod_name(ordinal)));
             }
             // The count of chunks may not show yet what this server takes with it.
             (false, Some(server)) if !server.is_long_silent() => {
@@ -129,7 +129,7 @@ mod tests {
         facts.stop_chunkserver(1, 2);
         assert_closed(&judge_chunkservers(&facts), "chunkserver-1 is not ready");
         facts.pod(Role::Chunkserver, 1).is_ready = true;
-        assert_closed(&judge_chunkservers(&facts), "doesn't hear from chunkserver-1");
+        assert_closed(&judge_chunkservers(&facts), "no heartbeats arrive from chunkserver-1");
     }
 
     #[test]
@@ -171,6 +171,6 @@ mod tests {
         let mut facts = cluster(4, 3);
         facts.stop_master(3);
         facts.groups.masters.replicas = 3;
-        assert_closed(&judge_masters(&facts), "at master-3 is silent");
+        assert_closed(&judge_masters(&facts), "at master-3 is down");
     }
 }

@@ -58,7 +58,7 @@ fn clean_up(facts: &Facts, group: &Group) -> Option<Vec<Step>> {
     let pod = group.pod_name(ordinal);
     let wait = |reason: &str| Some(vec![Step::Wait(format!("the removal of {pod} waits: {reason}"))]);
     if group.pods.contains_key(&ordinal) || status.hears(group.role, ordinal) {
-        return wait("its pod has not ended; if its node is gone for good, `kubectl delete node` ends it");
+        return wait("its pod has not terminated; if its node is gone for good, run `kubectl delete node`");
     }
     let mut steps: Vec<Step> = match group.role {
         Role::Master => {
@@ -123,7 +123,7 @@ fn shrink(facts: &Facts, group: &Group, ordinal: u32) -> Vec<Step> {
                 vec![
                     stop,
                     Step::Tell(format!(
-                        "{pod} was no member of the cluster, so its claim data-{pod} is kept"
+                        "{pod} was not a member of the cluster, so its claim data-{pod} is kept"
                     )),
                 ]
             }
@@ -151,7 +151,7 @@ fn shrink(facts: &Facts, group: &Group, ordinal: u32) -> Vec<Step> {
             .filter(|_| server.is_long_silent())
             .map(|_| Step::EndMaintenance { server: server.id });
         end.into_iter()
-            .chain([wait("it is silent, and its replicas are not replaced yet; see `gfs fsck`")])
+            .chain([wait("it is down, and its replicas are not replaced yet; see `gfs fsck`")])
             .collect()
     } else if !server.draining {
         note(Removal::Draining).into_iter().chain([Step::Drain { server: server.id }]).collect()

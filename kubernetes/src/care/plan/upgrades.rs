@@ -27,7 +27,7 @@ pub(in crate::care) fn plan(facts: &Facts, role: Role, verdict: &Verdict) -> Vec
         return wait(&reason);
     }
     if role == Role::Chunkserver && facts.groups.masters.outdated().next().is_some() {
-        return wait("the masters come first");
+        return wait("the masters are upgraded first");
     }
     if let Some(obstacle) = verdict.obstacle() {
         return wait(obstacle);

@@ -27,7 +27,7 @@ pub(super) fn decide(world: &World, claim: &Claim) -> Decision {
         return Ok(None);
     }
     let name = Name::of_uid(Kind::Volume, &claim.metadata.uid).ok_or_else(|| {
-        Obstacle::Refused("the uid of the claim is no UUID: make the claim again".to_owned())
+        Obstacle::Refused("the uid of the claim is not a UUID: recreate the claim".to_owned())
     })?;
     if world.volumes.contains_key(name.as_str()) {
         return Ok(None);
@@ -43,7 +43,7 @@ pub(super) fn decide(world: &World, claim: &Claim) -> Decision {
     if let Some(source) = source.as_ref().filter(|source| source.bytes > bytes) {
         let least = quantity::show(source.bytes);
         return Err(Obstacle::Refused(format!(
-            "a copy can't be smaller than its source: make the claim again with at least {least}"
+            "a copy can't be smaller than its source: recreate the claim with at least {least}"
         )));
     }
     let manifest = VolumeManifest {
@@ -67,9 +67,9 @@ fn check_supported(claim: &Claim) -> Result<(), Obstacle> {
     let problem = if spec.volume_mode == "Block" {
         "gfs has no block devices: make the claim again with volumeMode: Filesystem"
     } else if spec.selector.is_some() {
-        "no volume matches the selector, and new ones have no labels: make the claim again without it"
+        "no volume matches the selector, and new ones have no labels: recreate the claim without a selector"
     } else if !spec.volume_attributes_class_name.is_empty() {
-        "gfs has no volume attributes classes: make the claim again without volumeAttributesClassName"
+        "gfs does not support volume attributes classes: recreate the claim without volumeAttributesClassName"
     } else {
         return Ok(());
     };
@@ -80,13 +80,13 @@ fn size_of(claim: &Claim) -> Result<u64, Obstacle> {
     let resources = &claim.spec.resources;
     let wanted = resources.requests.bytes().ok_or_else(|| {
         let text = &resources.requests.storage;
-        Obstacle::Refused(format!("{text:?} is no possible size: make the claim again with less than 8Ei"))
+        Obstacle::Refused(format!("{text:?} is not a valid size: recreate the claim with less than 8Ei"))
     })?;
     let bytes = wanted.max(VOLUME_BYTES_MIN);
     if resources.limits.bytes().is_some_and(|limit| limit < bytes) {
         let size = quantity::show(bytes);
         return Err(Obstacle::Refused(format!(
-            "the volume would have {size}, which is above the claim's limit: make the claim again without it"
+            "the volume would have {size}, which is above the claim's limit: recreate the claim without a limit"
         )));
     }
     Ok(bytes)
@@ -97,7 +97,7 @@ fn settings_of(class: &Class, bytes: u64) -> Result<Vec<String>, Obstacle> {
     let mut names = class.parameters.keys().filter(|name| *name != FS_TYPE);
     if let Some(unknown) = names.find(|name| !known.contains(&name.as_str())) {
         return Err(Obstacle::Refused(format!(
-            "the storage class {} has the unknown parameter {unknown:?}: make it again with only {}",
+            "the storage class {} has the unknown parameter {unknown:?}: recreate it with only {}",
             class.metadata.name,
             known.join(", ")
         )));
@@ -115,7 +115,7 @@ fn source_of(world: &World, claim: &Claim) -> Result<Option<Source>, Obstacle> {
     let namespace = &claim.metadata.namespace;
     if source.namespace.as_ref().is_some_and(|other| !other.is_empty() && other != namespace) {
         return Err(Obstacle::Refused(
-            "gfs copies nothing from another namespace: make the claim beside its source".to_owned(),
+            "gfs can't copy across namespaces: create the claim in its source's namespace".to_owned(),
         ));
     }
     match (source.api_group.as_deref().unwrap_or_default(), source.kind.as_str()) {

@@ -186,7 +186,7 @@ fn impossible_claims_are_refused_with_the_reason() {
         (json!({"selector": {"matchLabels": {"a": "b"}}}), "selector"),
         (json!({"volumeAttributesClassName": "gold"}), "attributes"),
         (json!({"resources": {"requests": {"storage": "9E18"}, "limits": {"storage": "1Mi"}}}), "limit"),
-        (json!({"resources": {"requests": {"storage": "100E"}}}), "no possible size"),
+        (json!({"resources": {"requests": {"storage": "100E"}}}), "not a valid size"),
         (
             json!({"dataSourceRef": {"kind": "PersistentVolumeClaim", "name": "a", "namespace": "b"}}),
             "namespace",

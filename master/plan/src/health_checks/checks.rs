@@ -19,7 +19,7 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
                 Color::Yellow,
                 "An operator has stopped all deletions, so no space is freed.".to_owned(),
             )
-            .advise("To let them go on:", "gfs cluster set --deletions true"),
+            .advise("To resume deletions:", "gfs cluster set --deletions true"),
             (Some(fault), Some(name)) => {
                 let text = format!(
                     "The state of {} differs from the others, so nothing is deleted: {fault}.",
@@ -33,7 +33,7 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
                 format!("The masters have found a fault in their state, so nothing is deleted: {fault}."),
             )
             .advise(
-                "If they are equal again, `gfs cluster set --deletions true` ends this. To find out:",
+                "If their states match again, `gfs cluster set --deletions true` resumes deletions. To find out:",
                 "gfs cluster compare",
             ),
         };
@@ -69,6 +69,6 @@ fn old_standby_copy(standby: Freshness, now_ms: u64) -> Option<Finding> {
         }
         _ => return None,
     };
-    let advice = "See in the log of `gfs standby run` why it fails, or start it. This shows each directory:";
+    let advice = "Start `gfs standby run`, or see in its log why it fails. This shows each directory:";
     Some(Finding::new(Light::StandbyBehind, Color::Yellow, text).advise(advice, "gfs standby status"))
 }

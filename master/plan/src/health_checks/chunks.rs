@@ -50,8 +50,8 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
     let pieces = if faults.may_be_coded { "replicas or shards" } else { "replicas" };
     let may_come_back = may_data_come_back(overview, facts);
     let bring_back = match disks::any_may_hide_data(overview, facts) {
-        true => "Mend the failed disks, and start the silent chunkservers if there are any.",
-        false => "Start the silent chunkservers.",
+        true => "Fix the failed disks, and start any chunkservers that are down.",
+        false => "Start the chunkservers that are down.",
     };
 
     let (text, advice) = if may_come_back {
@@ -76,7 +76,7 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
         format!("{} can't be read until you choose a replica: each may lack data.", chunks(faults.undecided));
     let mut advice = "This shows what the replicas hold, and the command that chooses one:".to_owned();
     if may_come_back {
-        advice = format!("A better replica may come back, so choose last. {bring_back} {advice}");
+        advice = format!("A better replica may come back, so choose as a last resort. {bring_back} {advice}");
     }
     add(faults.undecided, Finding::new(Light::ChunksUndecided, Color::Red, text).advise(advice, "gfs fsck"));
 
@@ -143,7 +143,7 @@ fn below_goal(count: u64, overview: &ClusterOverview, facts: &Facts) -> Finding 
     let these = match without_place {
         0 if may_be_coded => {
             let advice = "The leader replaces them, unless their servers are in maintenance. It waits longer for the shards of \
-                          a silent server: `gfs explain PATH` tells how long. This names the files:";
+                          a server that is down: `gfs explain PATH` tells how long. This names the files:";
             return finding(format!("{lack}.")).advise(advice, "gfs fsck");
         }
         0 => {
@@ -156,12 +156,12 @@ fn below_goal(count: u64, overview: &ClusterOverview, facts: &Facts) -> Finding 
     };
     let advice = match facts.details.servers_full {
         _ if disks::any_may_hide_data(overview, facts) => {
-            "Mend the failed disks, or add disks. This shows who has room:"
+            "Fix the failed disks, or add disks. This shows the free space:"
         }
         full if full == 0 || may_data_come_back(overview, facts) => {
-            "Start the silent chunkservers, or add one. This lists them:"
+            "Start the chunkservers that are down, or add one. This lists them:"
         }
-        _ => "Add disks or chunkservers, or delete files. This shows who has room:",
+        _ => "Add disks or chunkservers, or delete files. This shows the free space:",
     };
     finding(format!("{lack}, and no other chunkserver can take {these}.")).advise(advice, "gfs df")
 }

@@ -22,7 +22,7 @@ pub(super) fn judge(overview: &ClusterOverview, facts: &Facts, found: &mut Found
     }
     for (server, time) in &facts.failing_deletions {
         let text = format!(
-            "The leader's orders to delete garbage on {server} have failed for {}.",
+            "The leader's requests to delete garbage on {server} have failed for {}.",
             show_rough_duration(*time)
         );
         let advice = "Its space is not freed meanwhile. Check its address, its disks and its log. This shows where it is:";
@@ -80,7 +80,7 @@ fn judge_silence(overview: &ClusterOverview, facts: &Facts, found: &mut Found) {
         let all = overview.chunkservers.iter().filter(|server| server.rack == rack).count();
         let which =
             if names.len() == all { format!("All {all}") } else { format!("{} of the {all}", names.len()) };
-        let text = format!("{which} chunkservers of rack {rack} are silent: {}.", list_names(&names));
+        let text = format!("{which} chunkservers of rack {rack} are not responding: {}.", list_names(&names));
         let advice =
             "Check the power and the network of that rack, and start them. This shows where they are:";
         found.add(
@@ -96,12 +96,12 @@ fn silent_server(server: &ChunkserverOverview) -> Finding {
     let time = server
         .silent_ms
         .map_or_else(|| "since the leader started".to_owned(), |ms| format!("for {}", show_millis(ms)));
-    let silence = format!("The chunkserver {name} at {address} has been silent {time}.");
+    let silence = format!("The chunkserver {name} at {address} has not responded {time}.");
     let forget = format!("gfs server forget {name}");
     let finding = |text| Finding::new(Light::ChunkserverSilent, Color::Yellow, text).about(&name);
     match server.maintenance_ms {
         _ if server.chunks_left == Some(0) => {
-            finding(format!("{silence} It was drained.")).advise("Remove it from the lists:", forget)
+            finding(format!("{silence} It was drained.")).advise("Remove it from the cluster:", forget)
         }
         Some(left) => finding(format!("{silence} Its maintenance lasts another {}.", show_millis(left)))
             .advise(
@@ -109,7 +109,7 @@ fn silent_server(server: &ChunkserverOverview) -> Finding {
                 format!("gfs server maintenance {name} --end"),
             ),
         None => finding(silence)
-            .advise("Start it again. If it is lost for good, remove it from the lists:", forget),
+            .advise("Start it again. If it is lost permanently, remove it from the cluster:", forget),
     }
 }
 
@@ -144,7 +144,7 @@ fn stuck_drain(server: &ChunkserverOverview, details: &ServerDetails) -> Option<
     (!details.drain_waits_for.is_empty()).then(|| {
         let (name, left) = (name_of(server.id), count_of(server.chunks_left.unwrap_or_default(), "chunk"));
         let text = format!("The drain of {name} has {left} left, and waits for {}.", details.drain_waits_for);
-        let advice = "Provide what it waits for, or end the drain:";
+        let advice = "Provide what it waits for, or cancel the drain:";
         Finding::new(Light::DrainStuck, Color::Yellow, text)
             .advise(advice, format!("gfs server drain {name} --cancel"))
     })

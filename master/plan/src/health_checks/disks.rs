@@ -68,7 +68,7 @@ impl ServerDisks<'_> {
         let is_data_missing = self.overview.chunks_unreadable != Some(0);
         let (fault, advice) = if hangs(disk) {
             (
-                "hangs. Its replicas count as unavailable, and are copied elsewhere as those of a silent server are".to_owned(),
+                "hangs. Its replicas count as unavailable, and are copied elsewhere as if the server were down".to_owned(),
                 "It may answer again, so don't erase it. Check its cable, its controller and the kernel's log. This shows the disks:",
             )
         } else if is_data_missing {
@@ -102,14 +102,14 @@ impl ServerDisks<'_> {
             _ if disk.chunks == 0 => ("It is empty".to_owned(), "Replace the disk."),
             None => (format!("It is being emptied, with {left} left"), "Replace the disk when it is empty."),
             Some(_) => (
-                format!("It still has {left}, which nothing else takes"),
+                format!("It still has {left}, with nowhere to move"),
                 "Add a disk or a chunkserver, and replace this disk when it is empty.",
             ),
         };
         let more = self.more(failing.len(), "are failing");
         let text = format!("{} is failing: it has had {errors}. {state}.{more}", self.describe(disk));
         let advice = format!(
-            "{advice} If the cause was another one, `gfs disk undrain` ends this. This shows its errors:"
+            "{advice} If the disk was not the cause, `gfs disk undrain` puts it back in use. This shows its errors:"
         );
         Some(Finding::new(Light::DiskFailing, Color::Yellow, text).advise(advice, self.list_command()))
     }
@@ -141,7 +141,7 @@ impl ServerDisks<'_> {
                 "{subject} can't be emptied: it has {left} left, and none has moved for {idle}.{more}"
             );
             Finding::new(Light::DrainStuck, Color::Yellow, text)
-                .advise("Don't remove it. Add a disk or a chunkserver with room, or end the drain:", undrain)
+                .advise("Don't remove it. Add a disk or a chunkserver, or cancel the drain:", undrain)
         } else if disk.chunks > 0 {
             Finding::new(
                 Light::DiskDraining,

@@ -47,7 +47,7 @@ pub(super) fn judge_drives(overview: &ClusterOverview, facts: &Facts, found: &mu
             |finding: &Finding| finding.is(Light::MasterSilent) || finding.is(Light::ChunkserverSilent);
         for finding in found.findings.iter_mut().filter(|it| it.subject == name && is_silence(it)) {
             finding.advice =
-                format!("It runs on the drive {}, and returns with that. This shows the disks:", drive.path);
+                format!("It runs on the drive {}, and comes back with it. This shows the disks:", drive.path);
             "gfs disk list".clone_into(&mut finding.command);
         }
     }

@@ -76,7 +76,7 @@ fn silent_master(master: &MasterOverview, spare: u32, facts: &Facts) -> Finding 
     Finding::new(Light::MasterSilent, Color::Yellow, text).about(name).advise(
         format!(
             "Start it again, and read its log. If that says that its files are damaged, start it with an empty directory and \
-             --join. If it is lost for good, add a new {kind}, and then remove this one:"
+             --join. If it is lost permanently, add a new {kind}, and then remove this one:"
         ),
         facts.master_command(&format!("remove {name}")),
     )
@@ -99,14 +99,14 @@ fn hanging_disk(master: &MasterOverview, time: Duration, margin: Option<usize>, 
     let MasterOverview { name, address, .. } = master;
     let (color, danger) = match margin {
         None if master.role != "shadow" => {
-            (Color::Red, " Too few masters can store changes, so none is made.")
+            (Color::Red, " Too few masters can store changes, so all changes fail.")
         }
         _ => (Color::Yellow, describe_danger(master, margin == Some(0), facts)),
     };
     let (kind, time) = (kind_of(master), show_rough_duration(time));
     let text = format!("The disk of the {kind} {name} at {address} has not answered for {time}.{danger}");
     Finding::new(Light::MasterDiskHangs, color, text).about(name).advise(
-        format!("The {kind} counts again when its disk answers. On that machine, this shows what the kernel knows:"),
+        format!("The {kind} counts toward the quorum again when its disk answers. On that machine, this shows what the kernel knows:"),
         "journalctl --dmesg --since -1h",
     )
 }
@@ -134,7 +134,7 @@ fn full_disk(master: &MasterOverview, facts: &Facts) -> Option<Finding> {
         0 => (
             Color::Red,
             format!(
-                "The disk of {name} at {address} is full. If most masters' disks are, no files can be made."
+                "The disk of {name} at {address} is full. If most masters' disks are full, no files can be created."
             ),
         ),
         free @ ..FREE_BYTES_MIN => {
@@ -185,7 +185,7 @@ fn failing_task(task: &FailingTask, facts: &Facts) -> Finding {
     let FailingTask { name, purpose, time, error } = task;
     let time = show_rough_duration(*time);
     let fault = error.as_ref().map_or_else(
-        || format!("has not ended for {time}"),
+        || format!("has not finished for {time}"),
         |error| format!("has failed for {time}: {error}"),
     );
     Finding::new(

@@ -15,7 +15,7 @@ pub(super) fn judge(overview: &ClusterOverview, facts: &Facts, found: &mut Found
             _ => format!("The quotas of {count} directories have refused changes, and are nearly used up."),
         };
         let advice = format!(
-            "Raise {} with `gfs set`, or delete files there. This names where:",
+            "Raise {} with `gfs set`, or delete files there. This lists the directories:",
             verb(count, "it", "them")
         );
         found.add(Finding::new(Light::Quota, Color::Yellow, text).advise(advice, "gfs df --quotas"));
@@ -63,8 +63,8 @@ fn held_version(facts: &Facts) -> Option<Finding> {
     let (version, known) = (facts.details.version, facts.details.version_known);
     (facts.details.version_held && version < known).then(|| {
         let text =
-            format!("The cluster is held at version {version}, so it lacks what version {known} brings.");
-        let advice = "When you no longer want a way back to the older release:";
+            format!("The cluster is held at version {version}, so it lacks the features of version {known}.");
+        let advice = "When you no longer need to roll back to the older release:";
         Finding::new(Light::OlderRelease, Color::Yellow, text)
             .advise(advice, "gfs cluster set --hold-version false")
     })

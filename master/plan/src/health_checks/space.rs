@@ -51,7 +51,7 @@ fn too_few(overview: &ClusterOverview, facts: &Facts, servers: Servers, needed: 
             count_of(alive, "live chunkserver"),
             verb(usable, "has", "have")
         );
-        let advice = "Mend the failed disks, undrain a disk, or add one. This shows the disks:";
+        let advice = "Fix the failed disks, undrain a disk, or add one. This shows the disks:";
         Some(finding(Color::Red, text).advise(advice, "gfs disk list"))
     } else {
         Some(finding(Color::Red, format!("Nothing can be written: {running}, and a write needs {needed}.")))
@@ -102,7 +102,7 @@ fn full(overview: &ClusterOverview, facts: &Facts, servers: Servers, needed: u64
     let finding = Finding::new(Light::ChunkserversFull, color, text);
     Some(match overview.trash_bytes.filter(|bytes| *bytes > 0) {
         _ if may_data_come_back(overview, facts) => finding.advise(
-            "First bring back the silent chunkservers and the failed disks, or add disks. This shows who has room:",
+            "First bring back the chunkservers that are down and the failed disks, or add disks. This shows the free space:",
             "gfs df",
         ),
         Some(bytes) => finding.advise(

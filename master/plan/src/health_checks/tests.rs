@@ -88,8 +88,8 @@ fn silent_servers_of_a_rack_are_one_health_check() {
         status(&mut facts).servers[at].alive = false;
     }
     let expected = [
-        "All 3 chunkservers of rack r1 are silent: s1, s4 and s7.",
-        "The chunkserver s2 at s:2 has been silent for 0 s.",
+        "All 3 chunkservers of rack r1 are not responding: s1, s4 and s7.",
+        "The chunkserver s2 at s:2 has not responded for 0 s.",
     ];
     assert_eq!(texts(&facts), expected);
     let colors: Vec<Color> =
@@ -257,7 +257,7 @@ fn each_state_of_a_disk_has_its_health_check() {
             "disk_failing",
             "and 1 I/O error. It is being emptied, with 5 replicas left.",
         ),
-        (3, disk(5, failing.clone()), 60, "disk_failing", "still has 5 replicas, which nothing else takes."),
+        (3, disk(5, failing.clone()), 60, "disk_failing", "still has 5 replicas, with nowhere to move."),
         (3, disk(0, failing), 60, "disk_failing", "It is empty."),
         (4, disk(5, draining.clone()), 60, "disk_draining", "is being drained: it has 5 replicas left."),
         (4, disk(5, draining.clone()), 600, "drain_stuck", "can't be emptied"),

@@ -42,7 +42,7 @@ pub(super) fn judge(facts: &Facts, found: &mut Found) {
             (Color::Yellow, text, "Check that its receiver and a gateway run. This shows the last error:")
         } else if webhook.since_loss.is_some_and(|since| since < LOSS_SHOWN) {
             let text = format!(
-                "The webhook {name} has lost {lost} of its events. It got the changed objects afterwards, but not the removals."
+                "The webhook {name} has lost {lost} of its events. It was told of the changed objects afterwards, but not of the deleted ones."
             );
             (Color::Yellow, text, "Let its receiver compare its records with these buckets:")
         } else {

@@ -82,8 +82,8 @@ pub(crate) fn encode_header(head: &BackupHeader) -> Bytes {
 async fn send_part(parts: &PartSender, data: Bytes, last: bool) -> Result<()> {
     match tokio::time::timeout(IDLE_TIMEOUT, parts.send(Ok(pb::BackupPart { data, last }))).await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(_)) => Err(Error::unavailable("the receiver of a backup is gone")),
-        Err(_) => Err(Error::unavailable("the receiver of a backup accepts no data")),
+        Ok(Err(_)) => Err(Error::unavailable("the client that receives the backup has disconnected")),
+        Err(_) => Err(Error::unavailable("the client that receives the backup has stopped reading")),
     }
 }
 
@@ -166,7 +166,7 @@ impl<Source: Read> BackupReader<Source> {
                 return Err(backup_read_error(&error));
             }
             Ok(()) if magic == MAGIC => {}
-            Ok(()) | Err(_) => return Err(Error::bad_argument("this file is no backup of gfs")),
+            Ok(()) | Err(_) => return Err(Error::bad_argument("this file is not a gfs backup")),
         }
         if version != [VERSION] {
             let found = version[0].into();
@@ -211,7 +211,7 @@ impl<Source: Read> BackupReader<Source> {
             }
         }
         if self.source.read(&mut [0]).map_err(|error| backup_read_error(&error))? > 0 {
-            return Err(damaged_backup_error("something follows its end"));
+            return Err(damaged_backup_error("extra data follows its end"));
         }
         let meta =
             required(head.meta.clone()).and_then(SnapshotMetaRow::into_meta).map_err(damaged_backup_error)?;

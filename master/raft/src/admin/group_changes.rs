@@ -77,7 +77,7 @@ impl GroupHealth {
         }
         match lag {
             Some(lag) if lag >= PROMOTE_LAG_MAX => Err(Error::bad_argument(format!(
-                "{name} is {lag} entries behind: wait until `gfs master list` shows that it has caught up"
+                "{name} is {lag} log entries behind: wait until `gfs master list` shows that it has caught up"
             ))),
             Some(_) | None => Ok(()),
         }

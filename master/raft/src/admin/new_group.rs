@@ -124,12 +124,12 @@ fn restore_blocking(
         .ok_or_else(|| Error::bad_argument("the backup is damaged: its cluster id is invalid"))?;
     if access == RestoredAccess::Closed && !head.volume.is_empty() {
         return Err(Error::bad_argument(
-            "this is the backup of a volume, which gets its keys from the root group: use --invited instead of --closed",
+            "this is the backup of a volume, which gets its keys from the root group: use --invited instead of --secured",
         ));
     }
     let mut data_dir = DataDir::open(dir, &*environment.random)?;
     if data_dir.member().is_some() || data_dir.log_dir().exists() || data_dir.state_dir().exists() {
-        return Err(directory_error(dir, "it belongs to a master already: choose an empty one"));
+        return Err(directory_error(dir, "it belongs to a master already: choose an empty directory"));
     }
     let unfinished = dir.join(UNFINISHED);
     let cleared = match fs::remove_dir_all(&unfinished) {
@@ -308,7 +308,7 @@ fn found_group(
     workers: &Workers,
 ) -> Result<(MasterId, Vote)> {
     let (last, _) = store.last_applied();
-    let last = last.ok_or_else(|| Error::bad_argument("can't found a new group from an empty state"))?;
+    let last = last.ok_or_else(|| Error::bad_argument("can't create a group of masters from empty state"))?;
     let clock = read::clock(&store.view())?;
     let level = read::cluster_level(&store.view())?;
     let term = last.leader_id.term.max(new.term) + 1;

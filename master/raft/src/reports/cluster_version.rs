@@ -56,7 +56,7 @@ impl OwnReleaseAndVersionLimit {
         let path = dir.join(HELD);
         let unusable = |why: &dyn std::fmt::Display| {
             Error::bad_argument(format!(
-                "can't read the held cluster version from {}: {why}: remove this file to let the version rise",
+                "can't read the held cluster version from {}: {why}: remove this file to allow the version to rise",
                 path.display()
             ))
         };
@@ -129,7 +129,7 @@ pub(crate) fn version_too_low_error(version: u32, masters: &[(Member, Option<Ver
                 let release = if report.release.is_empty() { "5ff9131 or older" } else { &report.release };
                 reasons.push(format!("{master} runs release {release}: upgrade it"));
             }
-            None => reasons.push(format!("{master} has not told its version: start it if it is down")),
+            None => reasons.push(format!("{master} has not reported its version: start it if it is down")),
         }
     }
     let text = format!("this needs cluster version {version}; {}", reasons.join("; "));

@@ -312,7 +312,7 @@ impl LogStore {
             Some(queue) => queue.send(command).await.is_ok(),
             None => false,
         };
-        if sent { Ok(()) } else { Err(self.shared.poison.record_failure("the log's writer is gone")) }
+        if sent { Ok(()) } else { Err(self.shared.poison.record_failure("the Raft log writer has stopped")) }
     }
 }
 
@@ -422,8 +422,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         *self.shared.newest_vote.lock() = Some(*vote);
         let (done, durable) = oneshot::channel();
         self.send(LogCommand::Vote { vote: *vote, done }).await?;
-        let saved =
-            durable.await.map_err(|_| self.shared.poison.record_failure("the log's writer is gone"))?;
+        let saved = durable
+            .await
+            .map_err(|_| self.shared.poison.record_failure("the Raft log writer has stopped"))?;
         saved?;
         assert!(self.shared.is_newest_durable_vote(vote), "a vote is answered before it is durable");
         fault::try_at("raft::log::vote_saved")

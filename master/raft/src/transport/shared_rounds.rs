@@ -48,7 +48,7 @@ impl<T: Clone + Send + 'static> RequestCoalescer<T> {
         {
             let mut state = self.state.lock();
             if state.waiting.len() >= WAITING_MAX {
-                return Err(Error::Busy { what: "the queue of reads".into() });
+                return Err(Error::Busy { what: "the master's queue of reads".into() });
             }
             state.waiting.push(sender);
             if !state.running {

@@ -107,8 +107,8 @@ impl Truncations {
                     _ => false,
                 }
         });
-        let (first, within) =
-            place.ok_or_else(|| Error::bad_argument("the parts of the append don't fit its chunks"))?;
+        let (first, within) = place
+            .ok_or_else(|| Error::bad_argument("the parts of the append don't match the file's chunks"))?;
         let chunks = read::file_chunks(&*view, append.file, first, append.parts.len())?;
         if !chunks.iter().map(|(_, chunk)| chunk.handle).eq(append.parts.iter().map(|(handle, _)| *handle)) {
             return Err(append.changed());

@@ -256,7 +256,7 @@ impl Lengths {
             Ok(())
         };
         let unknown = |why: &dyn std::fmt::Display| {
-            Error::unavailable(format!("no server can tell what was last written to {file}: {why}"))
+            Error::unavailable(format!("can't find out what was last written to {file}: {why}"))
         };
         match tokio::time::timeout(GRANT_TIMEOUT, recording).await {
             Ok(Err(error @ (Error::NoReplica { .. } | Error::GrantPending { .. }))) => Err(unknown(&error)),

@@ -475,7 +475,7 @@ impl GrantDriver {
                     points
                         .push(Point { version: ChunkVersion::from_raw(reply.adopted), serial: reply.serial });
                 }
-                Ok(_) => failed.push((*server, Error::internal("the version was not stored"))),
+                Ok(_) => failed.push((*server, Error::internal("the new chunk version was not stored"))),
                 Err(error) => failed.push((*server, self.suspect_if_unusable(*server, error)?)),
             }
         }
@@ -522,7 +522,7 @@ impl GrantDriver {
         };
         let answer = tokio::select! {
             answer = self.context.servers.reconcile(reign, pending.primary, request) => answer,
-            () = self.context.servers.wait_until_silent(pending.primary) => Err(Error::unavailable("the primary sends no heartbeats")),
+            () = self.context.servers.wait_until_silent(pending.primary) => Err(Error::unavailable("the chunk's primary sends no heartbeats")),
         };
         match answer {
             Ok(reply) => Ok(AdoptedContent {

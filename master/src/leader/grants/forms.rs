@@ -149,7 +149,7 @@ impl Grants {
             }
         }
         Err(Error::unavailable(format!(
-            "{handle} has changed meanwhile, or a server with a new shard has failed"
+            "{handle} has changed during the conversion, or a server with a new shard has failed"
         )))
     }
 

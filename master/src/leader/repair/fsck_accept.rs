@@ -54,7 +54,7 @@ impl OperatorDecisions {
         let silent = known.iter().filter(|it| it.state == ReplicaState::Away && !points.is_empty());
         let needed: BTreeSet<ServerId> = members.iter().copied().chain(silent.map(|it| it.server)).collect();
         if let Some(other) = given_up.iter().find(|other| !needed.contains(other) || **other == server) {
-            return refuse(format!("can't give up {other}: name a member of {handle} other than {server}"));
+            return refuse(format!("can't give up {other}: name a holder of {handle} other than {server}"));
         }
         let mut older = false;
         let pending_base = chunk.pending.iter().flat_map(|pending| &pending.base);
@@ -65,7 +65,7 @@ impl OperatorDecisions {
             *other == server && reply.as_ref().is_ok_and(|replica| !replica.present)
         };
         if !members.contains(&server) && asked.iter().zip(&replies).any(has_nothing) {
-            return refuse(format!("{server} has no replica of {handle}, whose members are {members:?}"));
+            return refuse(format!("{server} has no replica of {handle}, which is stored on {members:?}"));
         }
         for (other, reply) in asked.iter().zip(replies) {
             let is_member = members.contains(other);
@@ -92,7 +92,7 @@ impl OperatorDecisions {
                 Err(error) => {
                     return refuse(format!(
                         "{other} may have a whole replica of {handle} and does not answer ({error}): \
-                         bring it back, or, if it is lost for good, add --given-up {other}"
+                         bring it back, or, if it is lost permanently, add --given-up {other}"
                     ));
                 }
             }
@@ -137,7 +137,7 @@ impl OperatorDecisions {
         {
             return refuse(format!(
                 "{other} may have a replica or shard of {handle}, but does not answer or can't read it: \
-                 bring it back, or, if it is lost for good, add --given-up {other}"
+                 bring it back, or, if it is lost permanently, add --given-up {other}"
             ));
         }
         let mut own: Vec<_> = survey.pieces.iter().filter(|piece| piece.id.server == server).collect();
@@ -153,7 +153,7 @@ impl OperatorDecisions {
         }
         let left: Vec<String> = survey.pieces.iter().map(ToString::to_string).collect();
         refuse(format!(
-            "{server} has neither a replica of {handle} nor one of enough shards to decode it. Left: {}. Accept another \
+            "{server} has neither a replica of {handle} nor a shard of a set that can be decoded. Left: {}. Accept another \
              server, bring back the disks with the missing shards, or remove the file",
             if left.is_empty() { "nothing".to_owned() } else { left.join(", ") }
         ))

@@ -231,12 +231,12 @@ async fn complete_file(
         };
         match context.log.propose(command).await? {
             Ok(_) => {
-                tracing::warn!(%file, %index, %lost, copy = %chunk.handle, "the masters' state is older than this chunk: using its later copy")
+                tracing::warn!(%file, %index, %lost, copy = %chunk.handle, "the restored metadata is older than this chunk: using the chunk's newer copy")
             }
             Err(damaged @ Rejected::Damaged {}) => return Err(damaged.into()),
             // One file must not keep the whole cluster waiting.
             Err(refusal) => {
-                tracing::warn!(%file, %index, %refusal, "a restored file can't get its later chunk, which stays an orphan");
+                tracing::warn!(%file, %index, %refusal, "can't attach a newer chunk to a restored file: the chunk stays an orphan");
                 break;
             }
         }

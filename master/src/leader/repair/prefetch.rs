@@ -62,7 +62,7 @@ async fn offer_and_fetch(
         biased;
         fetched = fetched => fetched.into_iter().collect(),
         () = reign.over.cancelled() => Err(Error::NotLeader { leader: None }),
-        () = context.servers.wait_until_silent(copy.from) => Err(Error::unavailable("the source sends no heartbeats")),
+        () = context.servers.wait_until_silent(copy.from) => Err(Error::unavailable("the chunkserver to copy from sends no heartbeats")),
     }
 }
 
@@ -88,7 +88,7 @@ async fn fetch_all(
         let reply = tokio::select! {
             biased;
             reply = context.servers.prefetch(reign, server, order) => reply?,
-            () = context.servers.wait_until_silent(server) => return Err(Error::unavailable("the receiver sends no heartbeats")),
+            () = context.servers.wait_until_silent(server) => return Err(Error::unavailable("the chunkserver to copy to sends no heartbeats")),
         };
         if reply.complete || reply.length <= fetched {
             return Ok(());

@@ -167,5 +167,5 @@ async fn first_history(
             Err(error) => why = error.to_string(),
         }
     }
-    Err(Error::unavailable(format!("no other master confirms what is garbage: {why}")))
+    Err(Error::unavailable(format!("no other master confirms which chunks can be deleted: {why}")))
 }

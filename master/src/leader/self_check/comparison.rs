@@ -101,7 +101,7 @@ impl<'a> Comparison<'a> {
     pub(super) async fn compare_page(&mut self, from: &RowPosition) -> Result<ComparedPage> {
         let table = Table::ALL
             .get(usize::from(from.table))
-            .ok_or_else(|| Error::internal("there is no such table"))?;
+            .ok_or_else(|| Error::internal("no such metadata table"))?;
         let page = Some(pb::RowKey { table: from.table.into(), key: from.key.clone().into() });
         let question = pb::ExamineRequest { page, ..pb::ExamineRequest::default() };
         let mut answers = self.ask_and_note_silence(&question).await?;

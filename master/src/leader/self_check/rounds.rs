@@ -244,7 +244,7 @@ impl Rounds {
             node.times_since_answer().into_iter().filter(|(id, _)| node.is_voter(*id) && !odd.contains(id));
         let Some((successor, _)) = sound.min_by_key(|(_, silence)| *silence) else { return Ok(()) };
         self.schedule.lock().handed_over_at = Some(now);
-        tracing::warn!(to = %successor.name(), "this leader's state differs from the others: handing over");
+        tracing::warn!(to = %successor.name(), "this leader's state differs from the others: handing over leadership");
         node.transfer_leadership_to(successor).await.map(drop)
     }
 }

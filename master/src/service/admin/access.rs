@@ -227,7 +227,7 @@ impl pb::access_server::Access for AccessService {
         if current_call().caller != Caller::Server(own) {
             // Until the cluster is secured, a server may call without TLS, and so without its certificate. Return a
             // temporary error: the server retries, and its next connection uses TLS.
-            return Err(Error::unavailable("a renewal needs the certificate of the same key").into());
+            return Err(Error::unavailable("a renewal needs TLS with the current certificate").into());
         }
         Ok(Response::new(self.certify(&request, Role::Chunkserver, KeyProof::Certificate {}).await?))
     }
@@ -272,7 +272,7 @@ impl AccessService {
     fn check_has_no_newer_limits(&self, name: &str) -> Result<()> {
         if access::user(&self.context.view(), name)?.is_some_and(|old| old.user.has_newer_limits()) {
             return Err(Error::bad_argument(format!(
-                "{name} is confined to a directory or to backups, which this program does not know: use gfs 0.7.0 or later"
+                "{name} is confined to a directory or to backups, which this program does not support: use gfs 0.7.0 or later"
             )));
         }
         Ok(())
@@ -300,7 +300,7 @@ impl AccessService {
     fn check_never_expires(&self, name: &str) -> Result<()> {
         if self.has_expiry(name)? {
             return Err(Error::bad_argument(format!(
-                "the token of {name} expires, which this program does not know: use gfs 0.12.0 or later"
+                "the token of {name} expires, which this program does not support: use gfs 0.12.0 or later"
             )));
         }
         Ok(())
@@ -382,12 +382,13 @@ impl AccessService {
 }
 
 fn parse_applicant(request: &pb::CertifyRequest) -> Result<(Uuid, PublicKey)> {
-    let uuid = Uuid::from_slice(&request.uuid).ok_or_else(|| Error::bad_argument("a uuid has 16 bytes"))?;
+    let uuid =
+        Uuid::from_slice(&request.uuid).ok_or_else(|| Error::bad_argument("a uuid must be 16 bytes"))?;
     Ok((uuid, PublicKey::parse(&request.public_key)?))
 }
 
 pub(crate) fn parse_hash(bytes: &[u8]) -> Result<Fingerprint> {
-    Fingerprint::from_slice(bytes).ok_or_else(|| Error::bad_argument("the hash of a secret has 32 bytes"))
+    Fingerprint::from_slice(bytes).ok_or_else(|| Error::bad_argument("a secret's hash must have 32 bytes"))
 }
 
 fn check_name(name: &str) -> Result<()> {
@@ -398,7 +399,7 @@ fn check_name(name: &str) -> Result<()> {
         || !name.chars().all(is_allowed)
     {
         return Err(Error::bad_argument(format!(
-            "the name of a user has up to {NAME_BYTES_MAX} letters, digits and the signs . _ - @ $, and no - at its start"
+            "a user name must have at most {NAME_BYTES_MAX} letters, digits and the signs . _ - @ $, and must not start with -"
         )));
     }
     Ok(())
@@ -406,7 +407,7 @@ fn check_name(name: &str) -> Result<()> {
 
 fn parse_user(record: Option<pb::UserRecord>) -> Result<User> {
     let record = record.filter(|record| pb::UserKind::try_from(record.kind).is_ok());
-    let record = record.ok_or_else(|| Error::bad_argument("the masters don't know this kind of user"))?;
+    let record = record.ok_or_else(|| Error::bad_argument("the masters don't support this kind of user"))?;
     let user = User { is_disabled: false, ..User::from(record) };
     check_name(&user.name)?;
     check_size("the list of groups", user.groups.len(), GROUPS_MAX)?;

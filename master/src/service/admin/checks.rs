@@ -64,7 +64,7 @@ impl pb::checks_server::Checks for AdminService {
         let period_ms = request.into_inner().period_ms;
         if Duration::from_millis(period_ms) > BACKUP_PERIOD_MAX {
             return Err(Error::bad_argument(
-                "the time between backups can be ten years at most; 0s expects none",
+                "the time between backups can be ten years at most; 0s means that no backups are expected",
             )
             .into());
         }

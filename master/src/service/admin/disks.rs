@@ -27,11 +27,11 @@ impl AdminService {
         let verb = match action {
             DiskAction::Scrub => "scrub",
             DiskAction::Drain | DiskAction::Undrain if request.directory.is_empty() => {
-                return Err(Error::bad_argument("the directory of the disk is missing"));
+                return Err(Error::bad_argument("the request does not name the disk's directory"));
             }
             DiskAction::Drain => "drain",
             DiskAction::Undrain => "undrain",
-            DiskAction::Unspecified => return Err(Error::bad_argument("this order about disks is unknown")),
+            DiskAction::Unspecified => return Err(Error::bad_argument("this disk operation is unsupported")),
         };
         let typed = truncate_text(&request.directory);
         let reign = self.context.require_leadership()?;
@@ -43,7 +43,7 @@ impl AdminService {
         let before = disks_of(&self.context, server);
         if !before.alive {
             return Err(match self.context.soft.servers_had_time_to_register() {
-                true => Error::bad_argument(format!("{server} is silent: start it first")),
+                true => Error::bad_argument(format!("{server} is not responding: start it first")),
                 false => Error::unavailable(format!("{server} has not reported to this master yet")),
             });
         }
@@ -100,7 +100,7 @@ impl AdminService {
         {
             0 => Ok(()),
             excess => Err(Error::bad_argument(format!(
-                "{directory} of {server} has about {} more than fits on all other disks: add a disk or a chunkserver first",
+                "{directory} of {server} holds about {} more than fits on all other disks: add a disk or a chunkserver first",
                 show_bytes(excess)
             ))),
         }

@@ -132,16 +132,16 @@ fn describe_step(problem: Problem, step: &RepairStep, piece: &str) -> (&'static 
             );
         }
         RepairStep::Failed(error) => {
-            return ("failed", format!("The last repair failed, and is tried again: {error}."));
+            return ("failed", format!("The last repair failed, and will be retried: {error}."));
         }
         RepairStep::Running(_) => ("running", "Repair is under way."),
         RepairStep::Counting => {
-            ("counting", "Repair waits some seconds, until the chunkservers have reported to the leader.")
+            ("counting", "Repair waits a few seconds, until the chunkservers have reported to the leader.")
         }
         RepairStep::Granting => ("granting", "Repair waits a moment: the chunk is getting a new primary."),
         RepairStep::NoSource if problem == Problem::Unhealthy(Health::Away) => (
             "no_source",
-            "Repair has nothing to copy from. Start one of the silent chunkservers, or move its disks to another.",
+            "Repair has nothing to copy from. Start one of the chunkservers that are down, or move its disks to another.",
         ),
         RepairStep::NoSource if problem == Problem::Unhealthy(Health::Waiting) => (
             "decision",
@@ -153,7 +153,7 @@ fn describe_step(problem: Problem, step: &RepairStep, piece: &str) -> (&'static 
         ),
         RepairStep::DeletionsStopped => (
             "deletions_stopped",
-            "The change waits until deletions go on: `gfs cluster status` says why they are stopped.",
+            "The change waits until deletions resume: `gfs cluster status` says why they are stopped.",
         ),
         RepairStep::Maintenance => (
             "maintenance",
@@ -193,7 +193,7 @@ fn text_for_shards(problem: Problem, step: &RepairStep) -> Option<&'static str> 
             "Repair waits, because each shard needs a chunkserver of its own. Start or add one, or make room.",
         ),
         (Problem::Misplaced(_), RepairStep::NoServer) => {
-            Some("The move waits for a further chunkserver with room in a rack that has fewer shards.")
+            Some("The move waits for another chunkserver with room in a rack that has fewer shards.")
         }
         (_, RepairStep::Granting) => Some("Repair waits a moment: the chunk is getting a new version."),
         (_, RepairStep::Behind) => Some("Repair waits for chunks that are at greater risk."),
@@ -206,11 +206,11 @@ fn describe_intake(intake: Intake) -> String {
         Intake::Open => String::new(),
         Intake::Busy => "is busy with other copies".to_owned(),
         Intake::LastResort => "has only failing disks (see `gfs disk list`)".to_owned(),
-        Intake::Closed(Obstacle::Unknown) => "has been silent since the leader started".to_owned(),
+        Intake::Closed(Obstacle::Unknown) => "has not responded since the leader started".to_owned(),
         Intake::Closed(Obstacle::Starting) => "has not reported its free space yet".to_owned(),
         Intake::Closed(Obstacle::Stopped) => "is not running".to_owned(),
         Intake::Closed(Obstacle::Silent(time)) => {
-            format!("has been silent for {}", show_rough_duration(time))
+            format!("has not responded for {}", show_rough_duration(time))
         }
         Intake::Closed(Obstacle::Suspect) => "has just failed to answer the leader".to_owned(),
         Intake::Closed(Obstacle::Draining) => "is being drained".to_owned(),
@@ -222,7 +222,7 @@ fn describe_intake(intake: Intake) -> String {
             "can't be reached at the address that it advertises".to_owned()
         }
         Intake::Closed(Obstacle::Full { free_bytes, needed_bytes }) => {
-            format!("is full: {} are free, and {} must be", show_bytes(free_bytes), show_bytes(needed_bytes))
+            format!("is full: {} are free, {} are needed", show_bytes(free_bytes), show_bytes(needed_bytes))
         }
     }
 }

@@ -92,9 +92,7 @@ impl AdminService {
         let expected_version = ChunkVersion::from_raw(request.version);
         let server = ServerId::from_raw(request.server);
         if request.given_up.len() > GIVEN_UP_MAX {
-            return Err(Error::bad_argument(format!(
-                "one decision can declare at most {GIVEN_UP_MAX} servers lost"
-            )));
+            return Err(Error::bad_argument(format!("--given-up can name at most {GIVEN_UP_MAX} servers")));
         }
         let mut given_up: BTreeSet<ServerId> =
             request.given_up.iter().copied().map(ServerId::from_raw).collect();
@@ -136,17 +134,21 @@ impl AdminService {
             (None, Ok(())) => Command::AcceptOlder { handle, expected_version, server },
             (None, Err(_)) => Command::AcceptReplica { handle, expected_version, server },
         };
-        let (rev, version) =
-            match self.context.propose_mutation(request.request, command).await.map_err(Error::from) {
-                Ok(CommittedCommand { rev, applied: Applied::Prepared { version } }) => (rev, version),
-                Ok(other) => return Err(convert::unexpected_answer_error(&other.applied)),
-                Err(Error::VersionMismatch { here, .. }) => {
-                    return Err(Error::bad_argument(format!(
-                        "{handle} is at {here}, not at {expected_version}: look at it again before you decide"
-                    )));
-                }
-                Err(error) => return Err(error),
-            };
+        let (rev, version) = match self
+            .context
+            .propose_mutation(request.request, command)
+            .await
+            .map_err(Error::from)
+        {
+            Ok(CommittedCommand { rev, applied: Applied::Prepared { version } }) => (rev, version),
+            Ok(other) => return Err(convert::unexpected_answer_error(&other.applied)),
+            Err(Error::VersionMismatch { here, .. }) => {
+                return Err(Error::bad_argument(format!(
+                    "{handle} is at {here}, not at {expected_version}: look at it again with `gfs fsck` before you decide"
+                )));
+            }
+            Err(error) => return Err(error),
+        };
         tracing::warn!(
             %handle, %version, %server, ?given_up,
             "operator accepted a replica that may have lost data"

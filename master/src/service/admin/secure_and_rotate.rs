@@ -41,7 +41,7 @@ const RECONNECTED_TIMEOUT: Duration = Duration::from_secs(7);
 const NOT_FETCHED: &str = "it has not fetched its certificate yet: see its log";
 const SILENT_MASTER: &str = "it does not answer: start it, or remove it";
 const OUTDATED_MASTER: &str =
-    "it has missed a CA rotation: save `gfs invite master` in the file of its flag --invited FILE";
+    "it has missed a CA rotation: save the output of `gfs invite master` in its --invited file";
 
 impl AccessService {
     /// Calls each other master and shadow at the same time, also those of the volumes.
@@ -85,7 +85,7 @@ impl AccessService {
             && (proof_path(&self.context.access.dir, &request.proof).exists()
                 || others.iter().any(|(_, reply)| reply.as_ref().is_ok_and(|reply| reply.found)));
         if !is_proved {
-            let what = "this is not the directory of a running master of this cluster: give that with --data";
+            let what = "this is not the directory of a running master of this cluster: pass a running master's directory with --data";
             return Err(Error::Denied { what: what.to_owned() });
         }
         let servers = request.servers.iter().map(|server| self.uuid_of_server(ServerId::from_raw(*server)));
@@ -246,12 +246,12 @@ impl AccessService {
             let Some(first) = names.first() else { return Ok(()) };
             let more = if names.len() > 1 { format!(" and {} more", names.len() - 1) } else { String::new() };
             Err(Error::bad_argument(format!(
-                "this would lock out {first}{more}: `gfs access status` lists them, and {flag} does it all the same"
+                "this would lock out {first}{more}: `gfs access status` lists them, and {flag} proceeds anyway"
             )))
         };
         let late = status.servers.iter().find(|server| server.problem == NOT_FETCHED);
         if let Some(server) = late.filter(|_| age < SERVERS_TIMEOUT) {
-            let what = format!("{} has yet to fetch its certificate: try again", name(server));
+            let what = format!("{} has not fetched its certificate yet: try again", name(server));
             return Err(Error::unavailable(what));
         }
         // When the temporary CA is dropped, the masters end their connections and make new ones.
@@ -259,13 +259,13 @@ impl AccessService {
         let absent =
             status.servers.iter().find(|server| [SILENT_MASTER, OUTDATED_MASTER].contains(&&*server.problem));
         if let Some(server) = absent.filter(|_| is_changing_over) {
-            let what = format!("{} has yet to answer with the new CA: try again", name(server));
+            let what = format!("{} does not use the new CA yet: try again", name(server));
             return Err(Error::unavailable(what));
         }
         let unconfirmed_user = status.outdated_users.first().filter(|_| age < RECONNECTED_TIMEOUT);
         if let Some(user) = uninformed_user.as_ref().filter(|_| age < PROGRAMS_TIMEOUT).or(unconfirmed_user) {
             return Err(Error::unavailable(format!(
-                "the programs of {user} have yet to ask for the new CA: try again in a minute"
+                "the programs of {user} have not fetched the new CA yet: try again in a minute"
             )));
         }
         let locked_out = status.servers.iter().filter(|server| !server.problem.is_empty());
@@ -309,7 +309,7 @@ impl AccessService {
                 AccessChange::DropOldAuthority { pass_root: new_chunk_token_root()? }
             }
             Some(Change::EndInvitations(_)) => AccessChange::EndInvitations {},
-            None => return Err(Error::bad_argument("the masters don't know this change of access")),
+            None => return Err(Error::bad_argument("the masters don't support this change of access rules")),
         })
     }
 

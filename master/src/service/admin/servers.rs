@@ -117,7 +117,7 @@ impl pb::servers_server::Servers for AdminService {
     async fn set_lost_after(&self, request: Request<pb::SetLostAfterRequest>) -> Answer<pb::RevReply> {
         let lost_after_ms = request.into_inner().lost_after_ms;
         if !(LOST_AFTER_MIN..=MAINTENANCE_MAX).contains(&Duration::from_millis(lost_after_ms)) {
-            let what = "the time after which a chunkserver is lost must be from 5 seconds to 30 days";
+            let what = "the time after which a chunkserver counts as lost must be from 5 seconds to 30 days";
             return Err(Error::bad_argument(what).into());
         }
         self.context.require_leadership()?;
@@ -308,7 +308,7 @@ impl AdminService {
         let (others, size, excess, mut free_space) = self.context.soft.with(|cluster, view, now| {
             let Some(known) = cluster.server(server).filter(|known| known.is_alive(now)) else {
                 return Err(Error::bad_argument(format!(
-                    "{server} is silent: start it, or remove it with `gfs server forget {server}`"
+                    "{server} is not responding: start it, or remove it with `gfs server forget {server}`"
                 )));
             };
             let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
@@ -346,7 +346,7 @@ impl AdminService {
         if wanted > others {
             let missing = missing((wanted - others) as u64);
             return Err(Error::bad_argument(format!(
-                "{server} has chunks that want {wanted} {pieces}, and only {others} other chunkservers can take them: {missing}"
+                "{server} has chunks that need {wanted} {pieces}, and only {others} other chunkservers can take them: {missing}"
             )));
         }
         let unplaced = free_space.unplaced_bytes().max(if rest.is_some() { excess } else { 0 });

@@ -270,7 +270,7 @@ impl AdminService {
             return Ok(());
         }
         Err(Error::bad_argument(format!(
-            "{id} may have the last replica or a needed shard of {last} chunks or more, which `gfs fsck` names: bring it back, or give them up (--give-up)"
+            "{id} may have the last replica or a needed shard of {last} or more chunks, which `gfs fsck` names: bring it back, or accept their loss with --give-up"
         )))
     }
 }

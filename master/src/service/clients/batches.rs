@@ -37,7 +37,7 @@ impl FileService {
         trails: &[u64],
         audit: AuditPart<Part>,
     ) -> Result<CommittedBatch, Status> {
-        let error = Error::unavailable("the caller has left");
+        let error = Error::unavailable("the caller hung up");
         let mut unaudited = UnauditedParts { context: &self.context, parts, trails, audit, error };
         let committed = self.context.propose_mutation(request, command).await;
         let CommittedCommand { rev, applied } =

@@ -31,7 +31,7 @@ impl FileService {
 
 fn parse_part(part: pb::ChangeRequest) -> Result<AttributeChange> {
     if part.condition.is_some() {
-        return Err(Error::bad_argument("a change with a condition must be sent alone"));
+        return Err(Error::bad_argument("a conditional change can't be part of a batch: send it alone"));
     }
     let at = attributes::parse_address(part.at.as_ref())?;
     Ok(AttributeChange { at, changes: attributes::parse_changes(part.changes)? })

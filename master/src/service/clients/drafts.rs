@@ -138,7 +138,7 @@ fn mixed_up_if_bug(mut files: Vec<SmallFile>) -> Vec<SmallFile> {
 impl FileService {
     fn parse_small_file(&self, file: pb::PublishRequest) -> Result<SmallFile> {
         if file.replace || file.condition.is_some() {
-            return Err(Error::bad_argument("a file that replaces another one must be published alone"));
+            return Err(Error::bad_argument("a file that replaces another one can't be part of a batch"));
         }
         Ok(SmallFile {
             at: attributes::parse_address(file.target.as_ref())?,

@@ -113,7 +113,7 @@ impl pb::versions_server::Versions for FileService {
         self.context.require_leader_at_version(VERSIONS_LEVEL).await?;
         let at = attributes::parse_address(request.at.as_ref())?;
         let version =
-            request.version.ok_or_else(|| Error::bad_argument("the request lacks the version"))?.into();
+            request.version.ok_or_else(|| Error::bad_argument("the request names no file version"))?.into();
         let for_directories = request.for_directories.into_iter();
         let options = VersionRemoval {
             only_if_old: request.only_if_old,

@@ -20,7 +20,7 @@ use crate::service::{audit, to_millis};
 const TEXT_BYTES_MAX: usize = 400;
 
 fn parse_webhook(name: String) -> Result<String> {
-    if is_webhook_name(&name) { Ok(name) } else { Err(Error::bad_argument("this is no name of a webhook")) }
+    if is_webhook_name(&name) { Ok(name) } else { Err(Error::bad_argument("invalid webhook name")) }
 }
 
 fn is_for_webhook(queue: &EventQueue) -> bool {

@@ -46,11 +46,11 @@ impl Watchers {
     fn admit(&self, token: Option<u64>) -> Result<Place<'_>> {
         let mut calls = self.calls.lock();
         if calls.values().sum::<usize>() >= WATCHERS_MAX {
-            return Err(busy_error("the master", "it has as many watchers as it takes"));
+            return Err(busy_error("the master", "it has reached its limit of watchers"));
         }
         let own = calls.entry(token).or_default();
         if token.is_some() && *own >= WATCHERS_OF_USER_MAX {
-            return Err(busy_error("the master", "it has as many watchers of this user as it takes"));
+            return Err(busy_error("the master", "it has reached its limit of watchers for this user"));
         }
         *own += 1;
         Ok(Place(self, token))
@@ -73,7 +73,7 @@ fn check_has_no_volume(view: &dyn View, directory: &Entry) -> Result<()> {
     let Some(volume) = volumes::volumes_below(view, directory)?.into_iter().next() else { return Ok(()) };
     let volume = volume.path;
     Err(Error::bad_argument(format!(
-        "the volume {volume} lies below this directory, and has events of its own: watch {volume}, and the directories beside it"
+        "the volume {volume} lies below this directory, and has events of its own: watch {volume} and the directories beside it separately"
     )))
 }
 

@@ -297,7 +297,7 @@ impl RegistryService {
                 |row: &Server| (row.uuid, &row.address, &row.rack) == (uuid, &request.address, &request.rack);
             let row = by_id.filter(is_copied);
             let row = row.ok_or_else(|| {
-                Error::unavailable("the root group has not told this volume of the server yet")
+                Error::unavailable("the root group has not told this volume about the chunkserver yet")
             })?;
             return self.admit_process(&row, request).map(|()| row.server);
         }
@@ -401,7 +401,7 @@ impl RegistryService {
             {
                 return Err(Error::unavailable(format!(
                     "{other} may still run with {path}, or with the directory of which it is a copy: waiting until \
-                     that server is silent, or has started without it"
+                     that server has stopped responding, or has started without it"
                 )));
             }
             let outdated = reported.find_outdated(known);
@@ -584,7 +584,7 @@ fn admission_to_result(server: ServerId, admission: Admission, address: &str) ->
     match admission {
         Admission::Admitted => Ok(()),
         Admission::Wait(at) => Err(Error::unavailable(format!(
-            "another process may still run as {server} at {at}: waiting until it is silent"
+            "another process may still run as {server} at {at}: waiting until its heartbeats stop"
         ))),
         Admission::Refused(at) => {
             tracing::warn!(%server, address, registered = at, "refusing a second server with the same identity");
@@ -599,6 +599,6 @@ fn admission_to_result(server: ServerId, admission: Admission, address: &str) ->
 
 fn other_server_error() -> Error {
     Error::Denied {
-        what: "the certificate is that of another chunkserver: was its directory `tls` copied?".to_owned(),
+        what: "the certificate belongs to another chunkserver: was its directory `tls` copied?".to_owned(),
     }
 }

@@ -37,7 +37,7 @@ impl pb::peer_server::Peer for PeerService {
         let version = read::cluster_level(&self.context.view()).map_err(Error::from)?;
         if version > request.level {
             let what = format!(
-                "this cluster is at version {version}, which this release does not know: start a newer release"
+                "this cluster is at version {version}, which this release does not support: start a newer release"
             );
             return Err(Error::NotUpgraded { what }.into());
         }

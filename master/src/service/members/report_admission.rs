@@ -72,7 +72,7 @@ impl ReportAdmission {
                 return Ok(place);
             }
         }
-        Err(Error::Busy { what: "the master, which takes the reports of other chunkservers,".to_owned() })
+        Err(Error::Busy { what: "other chunkservers are reporting their chunks, so the master".to_owned() })
     }
 }
 

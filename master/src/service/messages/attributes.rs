@@ -27,7 +27,7 @@ pub(crate) const PAGED_VALUE_BYTES_MAX: usize = 1024;
 const PAGED_DETAILS_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) fn parse_address(at: Option<&pb::Address>) -> Result<Address> {
-    let at = at.ok_or_else(|| Error::bad_argument("the request lacks the address of an entry"))?;
+    let at = at.ok_or_else(|| Error::bad_argument("the request does not name a file or directory"))?;
     Ok(Address { base: EntryId::from_raw(at.base), path: convert::parse_path(&at.path)?, follow: at.follow })
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn parse_kind(request: &pb::MakeRequest) -> Result<EntryKind> {
         pb::FileKind::CharacterDevice => EntryKind::CharacterDevice { number },
         pb::FileKind::BlockDevice => EntryKind::BlockDevice { number },
         pb::FileKind::Unspecified => {
-            return Err(Error::bad_argument("the kind of entry is missing or unknown"));
+            return Err(Error::bad_argument("the file type in the request is missing or unknown"));
         }
     })
 }
@@ -109,7 +109,7 @@ pub(crate) fn parse_retention(retention: pb::Retention) -> Retention {
 
 pub(crate) fn parse_object_lock(lock: pb::ObjectLock) -> Result<ObjectLock> {
     if lock.longest_ms == Some(0) {
-        return Err(Error::bad_argument("the longest retention can't be 0"));
+        return Err(Error::bad_argument("longest-retention must be greater than 0"));
     }
     let mode = RetentionMode::compliance_if(lock.is_compliance);
     let default =
@@ -135,7 +135,7 @@ pub(crate) fn parse_condition(condition: Option<pb::Condition>) -> Condition {
 /// Which kinds of entries a request may remove.
 pub(crate) fn parse_removable_kinds(request: &pb::RemoveRequest) -> Result<KindFilter> {
     match (request.only_directory, request.only_file) {
-        (true, true) => Err(Error::bad_argument("only_directory and only_file exclude each other")),
+        (true, true) => Err(Error::bad_argument("only_directory and only_file can't both be set")),
         (true, false) => Ok(KindFilter::Directory {}),
         (false, true) => Ok(KindFilter::File {}),
         (false, false) => Ok(KindFilter::Any {}),

@@ -37,7 +37,7 @@ pub(crate) fn check_size(what: &str, size: usize, limit: usize) -> Result<()> {
 }
 
 pub(crate) fn check_group_size(files: usize) -> Result<()> {
-    check_size("a group of files", files, GROUP_MAX)
+    check_size("a batch of files", files, GROUP_MAX)
 }
 
 /// The trace of one part of a group. Older clients send none.
@@ -131,7 +131,7 @@ pub(crate) fn check_registration(request: &pb::RegisterRequest) -> Result<Uuid> 
     let uuid = parse_uuid(&request.uuid)?;
     // In the state, an empty address marks a server that was removed from the cluster.
     if request.address.is_empty() {
-        return Err(Error::bad_argument("a chunkserver needs an address"));
+        return Err(Error::bad_argument("a chunkserver can't register without an address"));
     }
     if request.address.len() > TEXT_BYTES_MAX || request.rack.len() > TEXT_BYTES_MAX {
         return Err(Error::bad_argument("the chunkserver's address or rack is too long"));

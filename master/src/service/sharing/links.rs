@@ -63,7 +63,7 @@ impl SharingService {
         }
         if !(Duration::from_secs(1)..=LINK_LIFETIME_MAX).contains(&Duration::from_millis(wanted.lifetime_ms))
         {
-            return Err(Error::bad_argument("a share link lasts from a second to 7 days"));
+            return Err(Error::bad_argument("a share link must be valid for 1 second to 7 days"));
         }
         let volume = self.channel_for(wanted.file)?;
         let request = pb::BindLinkRequest { link: Some(wanted), user: user.name.clone(), token: user.id };
@@ -90,14 +90,14 @@ impl SharingService {
             let view = self.context.view();
             let user = access::user(&view, &request.user)?.filter(|row| row.user.id == request.token);
             let user =
-                user.ok_or_else(|| Error::unavailable("these masters have another token of this user"))?.user;
+                user.ok_or_else(|| Error::unavailable("the masters have another token for this user"))?.user;
             let name =
                 (wanted.directory != 0).then(|| (EntryId::from_raw(wanted.directory), wanted.name.as_str()));
             find_way(&view, &user, file, name)?
         };
         if way.directories.len() > DEPTH_MAX {
             return Err(Error::bad_argument(format!(
-                "the path of a shared file has at most {DEPTH_MAX} names: copy the file to a shorter path"
+                "the path of a shared file can have at most {DEPTH_MAX} components: copy the file to a shorter path"
             )));
         }
         let link = ShareLink {

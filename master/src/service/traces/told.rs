@@ -57,7 +57,7 @@ impl Told {
 
     fn add_interface(&mut self, token: u64, mut report: pb::DoorReport) -> Result<()> {
         if !matches!(&*report.kind, "gateway" | "mount") {
-            return Err(Error::bad_argument("only a gateway or a mount can report"));
+            return Err(Error::bad_argument("only a gateway or a mount can send this status report"));
         }
         [&mut report.name, &mut report.release].into_iter().for_each(make_harmless);
         crate::overview::reported_tasks::limit_tasks(&mut report.tasks);

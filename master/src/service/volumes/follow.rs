@@ -93,7 +93,7 @@ impl VolumeService {
         let has_lasting_key =
             access.is_some_and(|access| !access.is_temporary() || access.authorities.len() > 1);
         if may_be_plain && has_lasting_key && !self.context.access.gate.note_masters_certified() {
-            return Err(busy_error("the volume", "its masters are changing to TLS"));
+            return Err(busy_error("the volume", "its masters are switching to TLS"));
         }
         Ok(())
     }

@@ -91,7 +91,7 @@ impl VolumeService {
         }
         if self.volumes.unlisted_volumes()?.iter().any(|volume| volume.path == *path) {
             return Err(Error::bad_argument(format!(
-                "the chunkservers have a volume {path} already: `gfs volume attach {}` lists it again",
+                "the chunkservers have a volume {path} already: `gfs volume attach {}` attaches it again",
                 shell_quote(path.as_str())
             )));
         }
@@ -128,9 +128,9 @@ impl VolumeService {
     async fn check_is_silent(&self, row: &VolumeRow, advice: &str) -> Result<()> {
         let masters = Volume::from(row).masters;
         match self.describe_volume_at(&masters).await {
-            Ok((found, _)) if found.cluster == row.cluster && found.state.is_in_tree() => {
-                Err(Error::bad_argument(format!("the masters of the volume {} answer: {advice}", row.path)))
-            }
+            Ok((found, _)) if found.cluster == row.cluster && found.state.is_in_tree() => Err(
+                Error::bad_argument(format!("the masters of the volume {} still answer: {advice}", row.path)),
+            ),
             Ok(_) | Err(_) => Ok(()),
         }
     }
@@ -195,7 +195,7 @@ impl VolumeService {
             .find(|row| row.cluster == found.cluster && self.volumes.successor_of(row).is_none());
         if let Some(row) = listed.filter(|row| row.masters.iter().all(|(_, at)| !found.masters.contains(at)))
         {
-            self.check_is_silent(row, "stop them first, if the others are to replace them").await?;
+            self.check_is_silent(row, "stop them first, if the new masters should replace them").await?;
         }
         // The next update brings the ids of the masters.
         let masters = found.masters.into_iter().map(|address| (MasterId::default(), address)).collect();

@@ -63,7 +63,7 @@ fn explain_mode(actor: &Actor, entry: &Entry) -> String {
         }
         ActorKind::User {} if actor.owns(entry) => format!("owns it (mode {mode:o})"),
         ActorKind::User {} if actor.is_in_group(group) => format!("is in its group {group} (mode {mode:o})"),
-        ActorKind::User {} | ActorKind::Host {} => format!("has the rights of others (mode {mode:o})"),
+        ActorKind::User {} | ActorKind::Host {} => format!("has the permissions of others (mode {mode:o})"),
     }
 }
 

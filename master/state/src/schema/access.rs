@@ -294,21 +294,21 @@ impl From<&AccessRefusal> for gfs_proto::Error {
         let not_logged_in = |what: &str| Self::NotLoggedIn { what: what.to_owned() };
         match refusal {
             AccessRefusal::NoKeys {} => Self::bad_argument(
-                "this cluster is open and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master",
+                "this cluster is unsecured and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master",
             ),
             AccessRefusal::UserExists { name } => Self::AlreadyExists { path: format!("user {name}") },
             AccessRefusal::NoSuchUser { name } => Self::NotFound { what: format!("user {name}") },
             AccessRefusal::TooManyMonitors {} => {
-                Self::bad_argument(format!("a cluster has at most {MONITORS_MAX} monitors: remove one"))
+                Self::bad_argument(format!("a cluster can have at most {MONITORS_MAX} monitors: remove one"))
             }
             AccessRefusal::TooManyRevoked {} => Self::bad_argument(format!(
-                "{REVOKED_MAX} keys are revoked already: `gfs access renew-ca` makes room"
+                "the list of revoked keys is full ({REVOKED_MAX}): rotate the CA with `gfs access rotate-ca` to make room"
             )),
             AccessRefusal::NotInvited {} => not_logged_in(
                 "this server needs an invitation: make one with `gfs invite`, and start the server with --invited",
             ),
             AccessRefusal::HasOtherKey {} => not_logged_in(
-                "this chunkserver has another key already: if that is lost, run `gfs server revoke`, and then make a new invitation",
+                "this chunkserver has another key already: if that key is lost, run `gfs server revoke`, and then make a new invitation",
             ),
             AccessRefusal::Revoked {} => not_logged_in(
                 "this key is revoked: remove the directory `tls` in each data directory of this server",
@@ -322,7 +322,7 @@ impl From<&AccessRefusal> for gfs_proto::Error {
                     .to_owned(),
             },
             AccessRefusal::TooManyLinks {} => Self::bad_argument(format!(
-                "a user has at most {LINKS_OF_USER_MAX} share links, and a cluster {LINKS_MAX}: end some with `gfs share revoke`"
+                "a user can have at most {LINKS_OF_USER_MAX} share links, and a cluster {LINKS_MAX}: revoke some with `gfs share revoke`"
             )),
         }
     }

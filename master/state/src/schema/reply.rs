@@ -499,16 +499,16 @@ impl Denial {
 impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Search {} => "this needs the right x on each directory above it",
-            Self::List {} => "listing a directory needs the rights r and x",
-            Self::ChangeNames {} => "this needs the rights w and x on its directory",
-            Self::Read {} => "this needs the right r",
-            Self::Write {} => "this needs the right w",
-            Self::Sticky {} => "its directory is sticky, so only the owner of either may do this",
+            Self::Search {} => "this needs execute (x) permission on each directory above it",
+            Self::List {} => "listing a directory needs read and execute (r, x) permission",
+            Self::ChangeNames {} => "this needs write and execute (w, x) permission on its directory",
+            Self::Read {} => "this needs read permission",
+            Self::Write {} => "this needs write permission",
+            Self::Sticky {} => "its directory is sticky, so only its owner or the directory's owner may do this",
             Self::Owner {} => "only its owner may do this",
-            Self::GiveAway {} => "only an administrator may give it to another user, or to a group of others",
+            Self::GiveAway {} => "only an administrator may give it to another user, or to a group that you are not in",
             Self::Tree {} => "only its owner may remove or copy a whole tree",
-            Self::HardLink {} => "a hard link to another user's file needs the rights r and w",
+            Self::HardLink {} => "a hard link to another user's file needs read and write permission",
             Self::SetId {} => {
                 "only the owner may write a file with a set-uid or set-gid bit: remove the bit first"
             }
@@ -516,9 +516,9 @@ impl fmt::Display for Denial {
             Self::Reserved {} => "only an administrator may do this",
             Self::TrashTime {} => "under a quota, only an administrator may lengthen the time in the trash",
             Self::Versions {} => "only the owner of the directory that has the versions may do this",
-            Self::Outside {} => "this token reaches only what is in the directory that `gfs whoami` names",
+            Self::Outside {} => "this token is confined to one directory, which `gfs whoami` shows",
             Self::AboveVolume {} => {
-                "a directory above a volume gives x to everybody: protect the volume's own directory"
+                "a directory above a volume must give execute (x) permission to everybody: protect the volume's own directory"
             }
         })
     }
@@ -567,7 +567,7 @@ impl From<Rejected> for Error {
             },
             // Sessions expire, so retrying helps against this limit, but not against any other.
             Rejected::TooLarge { what: Limit::Sessions {}, .. } => {
-                Self::Busy { what: "the table of sessions".to_owned() }
+                Self::Busy { what: "the table of client sessions is full, so the master".to_owned() }
             }
             Rejected::TooLarge { what, size, limit } => {
                 Self::TooLarge { what: what.to_string(), size, limit }
@@ -580,17 +580,17 @@ impl From<Rejected> for Error {
                 Self::VersionMismatch { handle, asked, here }
             }
             Rejected::SessionExpired { client } => Self::SessionExpired { client },
-            Rejected::WindowFull { .. } => Self::Busy { what: "the session's window of requests".to_owned() },
+            Rejected::WindowFull { .. } => Self::Busy { what: "this session's queue of requests".to_owned() },
             Rejected::NotBootstrapped {} => Self::unavailable(rejected),
             // With `Busy`, unlike `Unavailable`, the client asks this master again.
             Rejected::Frozen { entry } => {
-                Self::Busy { what: format!("{entry}, of which a snapshot is being made,") }
+                Self::Busy { what: format!("a snapshot of {entry} is being made, so it") }
             }
             Rejected::Draining { server } => {
                 Self::Busy { what: format!("{server}, which is being drained,") }
             }
             Rejected::Claimed { directory, .. } => {
-                Self::Busy { what: format!("{directory}, to which another client is adding files,") }
+                Self::Busy { what: format!("another client is adding files to {directory}, so it") }
             }
             Rejected::SnapshotCancelled { handle } if handle.raw() == 0 => Self::unavailable(rejected),
             Rejected::DateUnknown {} => Self::unavailable(rejected),

@@ -235,7 +235,7 @@ impl fmt::Display for VolumeRefusal {
                 quoted(path)
             ),
             Self::Nested { path, volume } => {
-                write!(f, "{path} can't be a volume while {volume} is one: volumes contain no volumes")
+                write!(f, "{path} can't be a volume while {volume} is one: volumes can't be nested")
             }
             Self::DirectoryInUse { path } => write!(
                 f,
@@ -244,7 +244,7 @@ impl fmt::Display for VolumeRefusal {
             ),
             Self::ClosedAbove { directory } => write!(
                 f,
-                "the directories above a volume must give x to everybody: run `gfs chmod a+x {}`, and protect the volume \
+                "the directories above a volume must give execute (x) permission to everybody: run `gfs chmod a+x {}`, and protect the volume \
                  by the mode of its own directory",
                 shell_quote(directory)
             ),
@@ -256,9 +256,9 @@ impl fmt::Display for VolumeRefusal {
                 "this cluster can't have volumes: its masters' clocks were once decades ahead, so it has used their ids",
             ),
             Self::NumberTaken { volume } => {
-                write!(f, "the number or the directory of this volume's master belongs to the volume {volume}")
+                write!(f, "the volume number or data directory of this master already belongs to the volume {volume}")
             }
-            Self::Changed {} => f.write_str("the list of volumes, which has just changed,"),
+            Self::Changed {} => f.write_str("the list of volumes has just changed, so it"),
             Self::HasEntries { path } => write!(
                 f,
                 "the volume {path} is not empty: remove its files with `gfs rm -r`, old versions with --all-versions, and then run `gfs trash empty {}`",
@@ -270,11 +270,11 @@ impl fmt::Display for VolumeRefusal {
             Self::StillCollecting { path } => {
                 write!(f, "the volume {path}, whose deleted files are still open or being collected,")
             }
-            Self::OldNews {} => f.write_str("the volume has had an update from a later leader of the root group"),
-            Self::WrongGroup {} => f.write_str("this is for another group of masters"),
+            Self::OldNews {} => f.write_str("the volume rejects this update: it has one from a newer leader of the root group"),
+            Self::WrongGroup {} => f.write_str("this request is meant for another group of masters"),
             Self::LinkLeadsBack { path } => write!(
                 f,
-                "{path}: a symbolic link uses `..` after it has entered or left a volume: give it a target without that"
+                "{path}: a symbolic link uses `..` after it has entered or left a volume: give the link a target without `..`"
             ),
         }
     }

@@ -52,7 +52,7 @@ impl Inode {
         tracing::error!(
             file = path,
             changes = beside,
-            "another host has changed or locked a file before the last changes of this host were stored: they are beside it"
+            "another host has changed or locked a file before the last changes of this host were stored: they are in a conflict copy next to it"
         );
         Ok(())
     }

@@ -55,7 +55,7 @@ pub struct PublicKey(Vec<u8>);
 impl PublicKey {
     pub fn parse(point: &[u8]) -> Result<Self> {
         if point.len() != PUBLIC_KEY_BYTES || point[0] != 4 {
-            return Err(Error::bad_argument("the public key is no point of P-256"));
+            return Err(Error::bad_argument("the public key is not a valid P-256 key"));
         }
         Ok(Self(point.to_vec()))
     }

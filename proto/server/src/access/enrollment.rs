@@ -94,7 +94,7 @@ pub async fn enroll(
 ) -> Result<()> {
     if invitation.is_some_and(|invitation| gate.is_outdated(invitation)) {
         let what = "the masters refuse this server, and its invitation is from before a rotation of the CA: \
-                    save a new one (`gfs invite`) in the file of its flag --invited FILE";
+                    save a new one (`gfs invite`) in the file that its --invited flag names";
         return Err(Error::NotLoggedIn { what: what.to_owned() });
     }
     let invited_by = invitation.map_or(&[][..], |invitation| &invitation.masters);
@@ -139,9 +139,9 @@ pub async fn renew(gate: &Gate, environment: &Environment, applicant: &Applicant
 fn signed_key(reply: &pb::CertifyReply) -> Result<Fingerprint> {
     let trusted: Vec<_> =
         reply.policy.as_ref().map(|policy| Fingerprint::from_wire(&policy.authorities)).unwrap_or_default();
-    verify_chain(&reply.chain, &trusted, None)
-        .map(|server| server.key)
-        .map_err(|_| Error::internal("the masters have sent a certificate that their policy refuses"))
+    verify_chain(&reply.chain, &trusted, None).map(|server| server.key).map_err(|_| {
+        Error::internal("the masters have sent a certificate that is not signed by a CA that they trust")
+    })
 }
 
 async fn install(gate: &Gate, key: &PrivateKey, reply: pb::CertifyReply) -> Result<()> {

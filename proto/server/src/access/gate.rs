@@ -335,7 +335,7 @@ impl Gate {
         match credential {
             Credential::Server(server) if self.current.read().policy.revoked.contains(&server.key) => {
                 let what = "the key of this server is revoked: save a new invitation (`gfs invite chunkserver`) in \
-                            the file of its flag --invited FILE";
+                            the file that its --invited flag names";
                 Err(Error::NotLoggedIn { what: what.to_owned() })
             }
             Credential::Server(server) => Ok(Caller::Server(*server)),
@@ -425,8 +425,8 @@ async fn encrypt(
     })?;
     let server = handshake.verify(&policy.authorities, None).map_err(|_| {
         login_error(format!(
-            "{address} has a certificate of another CA: is it of another cluster, or has one of the two \
-             servers missed a renewal? Then that one needs a new invitation (--invited FILE)"
+            "{address} has a certificate of another CA: does it belong to another cluster, or has one of the two \
+             servers missed a CA rotation? Then that one needs a new invitation (--invited FILE)"
         ))
     })?;
     if policy.revoked.contains(&server.key) {

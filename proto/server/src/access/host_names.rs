@@ -30,7 +30,7 @@ fn parse_name(typed: &str) -> Result<String, String> {
     if name.len() > NAME_BYTES_MAX || !name.strip_prefix("*.").unwrap_or(name).split('.').all(is_label) {
         let typed: String = typed.chars().take(NAME_BYTES_MAX).collect();
         return Err(format!(
-            "{typed:?} is no host name or address: write s3.example.com, without scheme and port"
+            "{typed:?} is not a host name or address: write s3.example.com, without scheme and port"
         ));
     }
     // Guard gateway_as_server: programs such as Prometheus recognise our servers only by the name in the

@@ -97,7 +97,7 @@ struct AdmittedCall<'a> {
 
 impl Drop for AdmittedCall<'_> {
     fn drop(&mut self) {
-        let outcome = self.outcome.take().unwrap_or_else(|| Err(Error::unavailable("the caller has left")));
+        let outcome = self.outcome.take().unwrap_or_else(|| Err(Error::unavailable("the caller hung up")));
         self.server.record_call(&self.call, self.method, Some(&self.notes), outcome.err().as_ref());
     }
 }

@@ -89,7 +89,7 @@ impl Links {
         timeout: Duration,
     ) -> Result<()> {
         let [first, rest @ ..] = chain else {
-            return Err(Error::bad_argument("the push names no servers"));
+            return Err(Error::bad_argument("the request to push data names no servers"));
         };
         let meta = pb::PushMeta {
             data_id: data.bytes().to_vec().into(),
@@ -343,7 +343,7 @@ fn range_request(kind: Kind, range: &Range, meta: &pb::ReadMeta, timeout: Durati
 
 fn decode_range_answer(frame: &Frame, range: &Range) -> Result<pb::ReadReplyMeta> {
     if frame.head.offset != range.offset || frame.head.length > range.length {
-        return Err(Error::internal("a read was answered with another range than requested"));
+        return Err(Error::internal("a read was answered with a different range than requested"));
     }
     decode_answer(frame, Kind::Data)
 }

@@ -174,7 +174,7 @@ impl Link {
         body: Body,
     ) -> Result<Call, SendError> {
         if frame.head.kind == Kind::Draft && !self.shared.takes_drafts {
-            let older = format!("{} runs an older release, which knows no drafts", self.shared.peer);
+            let older = format!("{} runs an older release, without one-step uploads", self.shared.peer);
             return Err(SendError::Refused(Error::unavailable(older)));
         }
         let slot = self.slots.clone().acquire_owned().await.map_err(|_| SendError::Closed)?;

@@ -53,7 +53,7 @@ async fn connect(net: &dyn Net, address: &str, route: Route) -> io::Result<Conne
 
 fn check_greeting(answer: &Frame, peer: &Peer, ours: Option<ClusterId>) -> Result<pb::HelloMeta> {
     if answer.head.kind != Kind::Hello {
-        return Err(Error::unavailable(format!("{peer} answered the greeting with an unexpected message")));
+        return Err(Error::unavailable(format!("{peer} answered the handshake with an unexpected message")));
     }
     let theirs: pb::HelloMeta = answer.meta()?;
     if theirs.cluster.is_empty() && Challenge::from_greeting(&theirs).is_some() {

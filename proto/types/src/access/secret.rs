@@ -21,7 +21,7 @@ pub fn random_secret() -> Result<[u8; 32]> {
     let mut secret = [0; 32];
     SystemRandom::new()
         .fill(&mut secret)
-        .map_err(|_| Error::internal("the system gives no random numbers"))?;
+        .map_err(|_| Error::internal("the operating system's random number generator failed"))?;
     Ok(secret)
 }
 
@@ -134,7 +134,7 @@ fn decode(text: &str, prefix: &str, word: &str) -> Result<([u8; 32], pb::Secret)
         } else if text.starts_with(INVITATION_PREFIX) {
             "this is an invitation for a server, but a token is needed: `gfs user add` makes one".to_owned()
         } else {
-            format!("this is no {word}: it must begin with {prefix}")
+            format!("this is not a valid {word}: it must begin with {prefix}")
         }));
     };
     let parse = || {

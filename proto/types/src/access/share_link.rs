@@ -78,7 +78,7 @@ impl LinkId {
         let number = u64::from_str_radix(text, 16).ok().filter(|_| is_id);
         number.map(|number| Self(number.to_be_bytes())).ok_or_else(|| {
             Error::bad_argument(
-                "the id of a share link has 16 hexadecimal digits: `gfs share list` shows the ids",
+                "the id of a share link must have 16 hexadecimal digits: `gfs share list` shows the ids",
             )
         })
     }

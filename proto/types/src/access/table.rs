@@ -59,8 +59,8 @@ impl Method {
             Allowed::Admins | Allowed::KeyHolders => "it needs the token of an administrator",
             Allowed::Monitors => "it needs the token of an administrator or a monitor",
             Allowed::Gateways => "it needs the token of a gateway or an administrator",
-            Allowed::Masters => "only masters may",
-            Allowed::Chunkservers => "only chunkservers may",
+            Allowed::Masters => "only masters may call it",
+            Allowed::Chunkservers => "only chunkservers may call it",
             Allowed::Links => "it needs a share link",
         };
         Err(Error::Denied { what: format!("{caller} may not call {}: {who}", self.name()) })

@@ -93,7 +93,7 @@ impl FromStr for Code {
         match text.split_once('+').and_then(|(data, parity)| number(data).zip(number(parity))) {
             Some((data, parity)) => Self::new(data, parity),
             None => Err(Error::bad_argument(format!(
-                "{text:?} is not a code: write the numbers of data and parity shards, such as 4+2"
+                "{text:?} is not an erasure code: write the numbers of data and parity shards, such as 4+2"
             ))),
         }
     }

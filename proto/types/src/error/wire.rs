@@ -60,7 +60,7 @@ impl Error {
             Ok(Self::Newer { text, retry }) => Self::Newer { text: truncate_text(&text), retry },
             Ok(Self::Busy { what }) => Self::behind_busy(&what, bytes).unwrap_or(Self::Busy { what }),
             Ok(error) => error,
-            Err(_) => Self::internal("an error that this version can't read"),
+            Err(_) => Self::internal("the server sent an error that this release can't decode"),
         }
     }
 

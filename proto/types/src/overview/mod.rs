@@ -103,7 +103,7 @@ impl ClusterOverview {
         let finding =
             Finding::new(Light::NoLeader, Color::Red, format!("No leader of the masters answers: {why}."));
         let finding = finding.advise(
-            "Start masters until more than half of them run. If most are lost for good, see `gfs master recover --help`. \
+            "Start masters until more than half of them run. If most are lost permanently, see `gfs master recover --help`. \
              This says which ones answer:",
             "gfs cluster status --timeout 3s",
         );
@@ -140,7 +140,7 @@ impl ClusterOverview {
             Some("Nothing can be written.")
         } else {
             (full_masters > 0 && 2 * full_masters >= voters().count())
-                .then_some("The masters are full: no files can be made.")
+                .then_some("The masters are full: no files can be created.")
         }
     }
 

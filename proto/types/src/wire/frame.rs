@@ -359,7 +359,7 @@ fn parse_head(bytes: &[u8; HEAD_BYTES]) -> io::Result<ParsedHead> {
         return Err(invalid_data(&format!("unknown frame version {}", bytes[4])));
     }
     if u32_at(bytes, 56) != crc32fast::hash(&bytes[..56]) {
-        return Err(invalid_data("the checksum of the frame's head does not match"));
+        return Err(invalid_data("the checksum of the frame's header does not match"));
     }
     let kind =
         Kind::parse(bytes[5]).ok_or_else(|| invalid_data(&format!("unknown frame kind {}", bytes[5])))?;
@@ -376,10 +376,10 @@ fn parse_head(bytes: &[u8; HEAD_BYTES]) -> io::Result<ParsedHead> {
     let crc_count = u32_at(bytes, 44);
     let payload_length = head.payload_length();
     if meta_length > META_BYTES_MAX || crc_count > CRC_COUNT_MAX || payload_length > PAYLOAD_BYTES_MAX {
-        return Err(invalid_data("a length in the frame's head is over its limit"));
+        return Err(invalid_data("a length in the frame's header is over its limit"));
     }
     if crc_count as usize != block_pieces(head.offset, payload_length).count() {
-        return Err(invalid_data("the number of checksums does not fit the payload"));
+        return Err(invalid_data("the number of checksums does not match the payload"));
     }
     Ok(ParsedHead {
         head,

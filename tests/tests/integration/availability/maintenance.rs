@@ -141,7 +141,7 @@ async fn change_masters(cluster: &mut Cluster) {
     cluster.restart("master-3").unwrap();
     cluster.wait_until_up().await.unwrap();
     let list = operate(cluster, &["master", "list"]);
-    assert!(list.ends_with("3 masters vote: 1 may fail\n"), "{list}");
+    assert!(list.ends_with("3 masters vote: can tolerate the loss of 1\n"), "{list}");
 }
 
 /// A new chunkserver joins and gets replicas. An old one is drained, stopped and forgotten.

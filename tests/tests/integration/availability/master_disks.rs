@@ -48,7 +48,7 @@ async fn leader_whose_disk_hangs_hands_over_until_it_answers() {
     assert!(check["text"].as_str().unwrap().contains(&address), "{check}");
     see(&cluster, "master_disk_hangs", &[]).await;
     assert_eq!(spare_masters(&cluster), 0);
-    run_once(&cluster, "master list", &["disk hangs", "no more master may fail"]);
+    run_once(&cluster, "master list", &["disk hangs", "can't tolerate the loss of any more"]);
     assert!(http_get(&address, "/readyz").await.unwrap().1.contains("disk hangs"));
     assert_eq!(cluster.logged_by(&old, "this master's disk hangs: check").len(), 1);
     run_once(&cluster, &format!("--masters {address} mkdir /through-the-old-leader"), &[]);
@@ -156,7 +156,7 @@ async fn master_with_a_damaged_table_is_replaced_as_its_error_says() {
     until_printed(&cluster, "cluster status", &["files are damaged, start it with an empty directory"]).await;
     cluster.empty_data("master-3", false).unwrap();
     cluster.restart("master-3").unwrap();
-    until_printed(&cluster, "master list", &["3 masters vote: 1 may fail"]).await;
+    until_printed(&cluster, "master list", &["3 masters vote: can tolerate the loss of 1"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

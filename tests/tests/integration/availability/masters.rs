@@ -44,7 +44,7 @@ async fn three_masters_become_five_and_three_again() {
     cluster.join(Role::Master).unwrap();
     cluster.join(Role::Master).unwrap();
     cluster.wait_until_up().await.unwrap();
-    assert_eq!(listed(&cluster).1, "5 masters vote: 2 may fail");
+    assert_eq!(listed(&cluster).1, "5 masters vote: can tolerate the loss of 2");
 
     let chosen = cluster.names(Role::Master).pop().unwrap();
     printed(&cluster.run_gfs(&["master", "transfer-leader", &name_of(&cluster, &chosen)]).unwrap());
@@ -57,7 +57,7 @@ async fn three_masters_become_five_and_three_again() {
         assert!(code == Some(0) && log.contains("removed from the group"), "{code:?} {log}");
     }
     let (masters, last) = listed(&cluster);
-    assert!(masters.len() == 3 && last == "3 masters vote: 1 may fail", "{masters:?} {last}");
+    assert!(masters.len() == 3 && last == "3 masters vote: can tolerate the loss of 1", "{masters:?} {last}");
 
     let leader = cluster.leader().await.unwrap();
     let mut others = cluster.names(Role::Master);

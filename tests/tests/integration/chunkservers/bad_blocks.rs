@@ -182,7 +182,7 @@ async fn a_second_salvage_fills_the_gaps_when_missing_files_are_back() {
         );
     }
     std::fs::rename(&aside, &file).unwrap();
-    until_printed(&cluster, "fsck", &["0 away"]).await;
+    until_printed(&cluster, "fsck", &["0 unavailable"]).await;
     assert!(salvage().status.success() && std::fs::read(local.join("f")).unwrap() == bytes);
     assert_eq!(std::fs::read_dir(&local).unwrap().count(), 1);
 }
@@ -230,12 +230,12 @@ async fn files_that_cannot_be_opened_for_a_while_are_not_lost() {
     };
     rename("chunks", "aside");
     run_once(&cluster, "scrub --no-wait", &[]);
-    let advice = until_fsck_says(&cluster, 5, "0 lost, 0 damaged, 2 away").await;
+    let advice = until_fsck_says(&cluster, 5, "0 lost, 0 damaged, 2 unavailable").await;
     assert!(advice.contains("unreadable") && advice.contains("keep these files"), "{advice}");
     assert_eq!(cluster.logged("checksum mismatch"), [""; 0]);
     rename("aside", "chunks");
     assert!(fs.read("/one").await.unwrap() == bytes && fs.read("/three").await.unwrap() == bytes);
-    until_printed(&cluster, "fsck", &["0 away"]).await;
+    until_printed(&cluster, "fsck", &["0 unavailable"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -135,7 +135,7 @@ async fn list_shows_every_disk_and_errors_name_the_known_ones() {
     stage.cluster.kill(SERVER).unwrap();
     until_dead(&stage.cluster, &server).await;
     assert_eq!(stage.line_of(&first)["state"], "silent");
-    let silent = format!("{server} is silent");
+    let silent = format!("{server} is not responding");
     stage.check_fails(&format!("disk drain {server} {first}"), 5, &[&silent]);
     let scrub = stage.cluster.run_gfs(&["scrub"]).unwrap();
     assert!(scrub.status.code() == Some(5) && complaint(&scrub).contains(&silent), "{scrub:?}");

@@ -67,7 +67,7 @@ async fn fsck_lists_missing_replicas() {
     let (code, chunks, sum) = fsck(&cluster).unwrap();
     assert_eq!((code, chunks.len(), &sum["chunks"]), (0, 0, &9.into()), "{sum}");
     assert!(printed(&run(&["fsck", "/a/b"])).starts_with("2 files, 6 chunks: 0 wait"));
-    assert!(printed(&run(&["fsck", "/a/one"])).starts_with("1 files, 3 chunks: 0 wait"));
+    assert!(printed(&run(&["fsck", "/a/one"])).starts_with("1 file, 3 chunks: 0 wait"));
     assert_eq!(run(&["fsck", "/nothing"]).status.code(), Some(3));
     let first = super::chunks_of(&cluster.connect().await.unwrap(), "/a/one").await.unwrap().remove(0);
     let handle = first.handle;
@@ -108,7 +108,7 @@ async fn fsck_lists_missing_replicas() {
         assert_eq!((state("whole"), state("away")), (here, 3 - here), "{chunk}");
     }
     let said = cluster.run_gfs(&["fsck"]).unwrap();
-    assert!(complaint(&said).contains("start the servers that are away"), "{}", complaint(&said));
+    assert!(complaint(&said).contains("start the servers that are down"), "{}", complaint(&said));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -39,7 +39,7 @@ async fn exit_codes_distinguish_kinds_of_errors() {
     let silence = format!("no master answers at {nobody}");
     let cases: [(&[&str], i32, &str); 14] = [
         (&["no-such-command"], 2, "no-such-command"),
-        (&["ls", "relative"], 2, "a path starts with '/'"),
+        (&["ls", "relative"], 2, "a path must start with '/'"),
         (&["mkdir", "/a/../b"], 2, "'.' and '..' can't be names"),
         (&["stat", "/nothing"], 3, "/nothing: not found"),
         (&["cat", "/nothing"], 3, "not found"),
@@ -243,8 +243,8 @@ async fn client_and_master_refuse_bad_paths() {
     let long_path = "/abcdefgh".repeat(500);
     let deep = "/a".repeat(257);
     for (path, reason) in [
-        ("", "starts with '/'"),
-        ("relative", "starts with '/'"),
+        ("", "must start with '/'"),
+        ("relative", "must start with '/'"),
         ("//", "empty"),
         ("/a//b", "empty"),
         ("/a/", "empty"),

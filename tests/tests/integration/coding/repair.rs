@@ -102,7 +102,7 @@ async fn shards_of_rolled_back_servers_need_no_decision() {
     let bytes = coded.write_coded(PATH, CHUNK_BYTES).await;
     let chunk = coded.chunks(PATH).await.remove(0);
     let names = coded.kill_holders_of(&chunk, &[0, 1, 2]).await;
-    let text = coded.until_fsck_says("away: 2+2 needs 2 shards, and 1 can").await;
+    let text = coded.until_fsck_says("unavailable: 2+2 needs 2 shards, and 1 can").await;
     assert!(text.contains("whole  shard 3") && !text.contains("--accept"), "{text}");
     let copy = |name: &String| coded.cluster.copy_data(name, &format!("copy-of-{name}")).unwrap();
     let copies: Vec<PathBuf> = names.iter().map(copy).collect();

@@ -207,7 +207,7 @@ async fn frozen_holders_lose_their_locks_and_late_writes() {
     let (next, next_job, _) = tokio::join!(
         fs.lock("/lock").wait(TIMEOUT).into_future(),
         fs.lock("/job").wait(TIMEOUT).into_future(),
-        until_printed(&cluster, "locks /job", &["held, silent for ", "waiting"])
+        until_printed(&cluster, "locks /job", &["held, not responding for ", "waiting"])
     );
     assert!(began.elapsed() > Duration::from_secs(30) && next_job.unwrap().token() > stopped.token);
     frozen.assert_fenced_by(&next.unwrap()).await;

@@ -39,7 +39,7 @@ async fn explain_tells_a_plain_user_why_repair_waits() {
 
     let third = chunkserver_at(&cluster, &cluster.address_of("chunkserver-3").unwrap()).await;
     cluster.pause("chunkserver-3").unwrap();
-    let (away, silent) = (format!("{third} (away)"), format!("    {third}: has been silent for"));
+    let (away, silent) = (format!("{third} (away)"), format!("    {third}: has not responded for"));
     until_printed(&cluster, &explain, &["3 chunks (#0, #1, #2): too few replicas\n", &away]).await;
     let reasons = ["no chunkserver can take a replica", &silent, ": has a replica already"];
     until_printed(&cluster, &explain, &reasons).await;
@@ -179,7 +179,7 @@ async fn bundle_has_no_secrets_and_needs_no_leader() {
     cluster.pause("chunkserver-2").unwrap();
     let has_the_rest = async || {
         let (said, text) = write_bundle(&cluster);
-        let silent = text.split("# Silent servers").nth(1).unwrap();
+        let silent = text.split("# Servers that did not respond").nth(1).unwrap();
         for name in ["master-1", "master-2", "chunkserver-2"] {
             ensure!(silent.contains(&cluster.address_of(name).unwrap()), "{silent}");
         }
@@ -190,7 +190,7 @@ async fn bundle_has_no_secrets_and_needs_no_leader() {
 
     cluster.kill_all().unwrap();
     let output = run(&cluster, "debug bundle - --timeout 1s");
-    assert!(printed(&output).contains("# Silent servers\n\nall: "), "{output:?}");
+    assert!(printed(&output).contains("# Servers that did not respond\n\nall: "), "{output:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

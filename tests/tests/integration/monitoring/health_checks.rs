@@ -41,7 +41,8 @@ async fn lost_servers_are_found() {
     let mut cluster = Cluster::start(unsecured(Shape { masters: 3, ..Shape::default() })).await.unwrap();
     store(&cluster, "/private-name", 100, 3).await;
     see_green(&cluster).await;
-    until_printed(&cluster, "cluster status", &["What may fail next: 1 master and 2 chunkservers."]).await;
+    until_printed(&cluster, "cluster status", &["Can tolerate the loss of 1 master and 2 chunkservers."])
+        .await;
 
     let first = chunkserver_at(&cluster, &cluster.address_of("chunkserver-1").unwrap()).await;
     cluster.kill("chunkserver-1").unwrap();

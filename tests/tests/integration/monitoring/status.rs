@@ -23,7 +23,7 @@ async fn status_without_a_quorum_names_missing_masters() {
     })
     .await
     .unwrap();
-    until_printed(&cluster, "cluster status", &["silent for"]).await;
+    until_printed(&cluster, "cluster status", &["down for"]).await;
 
     cluster.kill(&second).unwrap();
     eventually("the missing masters are named", TIMEOUT, async || {
@@ -56,7 +56,7 @@ async fn lost_chunkserver_can_be_forgotten() {
     eventually("the status shows the loss", TIMEOUT, async || {
         let text = printed(&cluster.run_gfs(&["cluster", "status"])?);
         for part in
-            ["chunkservers: 3 of 4 alive", "silent for", "in maintenance for", "`gfs server forget SERVER`"]
+            ["chunkservers: 3 of 4 alive", "down for", "in maintenance for", "`gfs server forget SERVER`"]
         {
             anyhow::ensure!(text.contains(part), "{part}: {text}");
         }

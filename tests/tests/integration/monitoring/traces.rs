@@ -182,7 +182,7 @@ async fn mount_counts_its_requests_and_losses_without_a_cluster() {
     }
     let elsewhere = cluster.gfs(&["stats"]).unwrap().arg(cluster.directory()).output().unwrap();
     assert!(
-        elsewhere.status.code() == Some(2) && complaint(&elsewhere).contains("no mount of gfs"),
+        elsewhere.status.code() == Some(2) && complaint(&elsewhere).contains("not a gfs mount"),
         "{elsewhere:?}"
     );
     drop(file);

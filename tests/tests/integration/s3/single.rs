@@ -171,7 +171,7 @@ async fn dead_server_is_restarted_until_that_is_pointless() {
     std::fs::write(single.data().join("master/identity.json"), "damaged").unwrap();
     children_of(single.id()).into_iter().for_each(|server| signal(server, Signal::KILL));
     assert_eq!(single.wait_for_end().await.code(), Some(1));
-    assert!(single.log().contains("gfs: the master has ended 4 times"), "{}", single.log());
+    assert!(single.log().contains("gfs: the master has exited 4 times"), "{}", single.log());
 
     std::fs::remove_dir_all(single.data().join("master")).unwrap();
     single.spawn(&[], &[]);

@@ -225,8 +225,8 @@ async fn mistakes_name_their_line_and_change_nothing() {
         (&format!("[buckets.new]\n{}", allow("nobody")), "principal"),
         (&format!("[buckets.new]\nmode = 700\n{}", allow("*")), "hides the bucket"),
         (&format!("[buckets.new]\nmode = 750\nowner = 77\n{}", allow("ann")), "uid 77"),
-        ("[buckets.locked]\nlock = false", "can't be taken away"),
-        ("[buckets.locked]\nversions = 'off'", "keeps its versions"),
+        ("[buckets.locked]\nlock = false", "can't be removed"),
+        ("[buckets.locked]\nversions = 'off'", "needs versioning"),
         ("[buckets.used]\nlock = true", "only an empty bucket"),
     ] {
         let text = format!("private-buckets = true\n{}", wrong.replace("SECRET", SECRET));

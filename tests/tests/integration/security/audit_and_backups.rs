@@ -95,7 +95,7 @@ async fn backup_of_a_secured_cluster_needs_its_key() {
     let restore =
         |more: &[&str]| run(&[&["restore", "--data", "new", "--listen", "127.0.0.1:1"], more].concat());
     assert!(complaint(&restore(&["saved"])).contains("add --key FILE"));
-    assert!(complaint(&restore(&["saved", "--key", "wrong"])).contains("does not open this backup"));
+    assert!(complaint(&restore(&["saved", "--key", "wrong"])).contains("can't decrypt this backup"));
     assert!(complaint(&restore(&["cut", "--key", "right"])).contains("damaged or incomplete"));
     assert!(printed(&restore(&["saved", "--key", "right"])).starts_with("restored"));
 }

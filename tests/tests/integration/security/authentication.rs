@@ -207,7 +207,10 @@ async fn removed_user_is_refused_and_lost_tokens_are_replaced() {
     assert!(printed(&operator.run(&["user", "list"])).contains("tester"));
     let taken =
         operator.run(&["login", "--name", "s3", "--data", cluster.data_of("master-1").to_str().unwrap()]);
-    assert!(taken.status.code() == Some(4) && complaint(&taken).contains("no administrator"), "{taken:?}");
+    assert!(
+        taken.status.code() == Some(4) && complaint(&taken).contains("not an administrator"),
+        "{taken:?}"
+    );
     assert!(printed(&gateway.run(&["whoami"])).contains("s3: gateway"));
     let as_argument = operator.run(&["login", &operator.token()]);
     assert!(as_argument.status.code() == Some(2) && !complaint(&as_argument).contains(&operator.token()));

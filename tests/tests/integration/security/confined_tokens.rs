@@ -184,7 +184,7 @@ async fn token_for_backups_makes_them_and_nothing_else() {
         "gfs backup all.backup --encrypt-to \"$(gfs backup-key backup.key)\"; test -s all.backup.volume-1";
     let made = script(&cluster, &token, text);
     assert!(
-        made.status.success() && !String::from_utf8_lossy(&made.stderr).contains("could not note"),
+        made.status.success() && !String::from_utf8_lossy(&made.stderr).contains("could not record"),
         "{made:?}"
     );
     let status = cluster.connect().await.unwrap().admin().check_status().await.unwrap();

@@ -34,7 +34,7 @@ fn refusal(output: &Output, code: i32) -> String {
 
 /// Waits until every group has noticed that one chunkserver is down.
 async fn until_a_server_is_silent(cluster: &Cluster) {
-    until_printed(cluster, "server list", &["silent for"]).await;
+    until_printed(cluster, "server list", &["down for"]).await;
     for group in cluster.groups() {
         let has_noticed = async || {
             let status = cluster.status_of(&group).await?;
@@ -89,7 +89,7 @@ async fn commands_cover_volumes_and_name_a_silent_one() {
     printed(&run(&cluster, "user add ann --uid 1500"));
 
     cluster.kill_group(PHOTOS).unwrap();
-    until_printed(&cluster, "volume list", &["silent for"]).await;
+    until_printed(&cluster, "volume list", &["down for"]).await;
     let [status, df, servers, slow, added, other, bundle] = run_all(
         &cluster,
         [
@@ -105,8 +105,8 @@ async fn commands_cover_volumes_and_name_a_silent_one() {
     assert!(printed(&status).contains("volume /data/photos: unavailable"), "{status:?}");
     assert!(printed(&df).contains("3 of 3 alive") && printed(&servers).contains("alive"), "{df:?}");
     assert!(slow.status.success() && complaint(&slow).contains(PHOTOS), "{slow:?}");
-    assert!(!printed(&added).is_empty() && printed(&other).starts_with("1 files"), "{other:?}");
-    assert!(printed(&bundle).split("# Silent servers").nth(1).unwrap().contains(PHOTOS));
+    assert!(!printed(&added).is_empty() && printed(&other).starts_with("1 file,"), "{other:?}");
+    assert!(printed(&bundle).split("# Servers that did not respond").nth(1).unwrap().contains(PHOTOS));
 
     let lines = [
         "fsck",
@@ -170,7 +170,7 @@ async fn check_commands_with_all_groups(cluster: &Cluster) {
     until_printed(cluster, "fsck", &["3 files, 3 chunks"]).await;
     until_printed(cluster, "explain /data", &["1 chunk in 1 file"]).await;
     until_printed(cluster, "chunks /logs/c --verify --json", &["alike"]).await;
-    until_printed(cluster, "cluster status", &["3 files", "volume /logs: 1 file, 1 chunk"]).await;
+    until_printed(cluster, "cluster status", &["files: 3,", "volume /logs: 1 file, 1 chunk"]).await;
     until_printed(cluster, "volume list --json", &[r#""files":1"#, r#""path":"/logs""#]).await;
     until_printed(cluster, "cluster compare", &["no fault"]).await;
     assert_eq!(json_lines(&run(cluster, "log masters --json")).len(), 4);
@@ -267,7 +267,7 @@ async fn each_group_of_a_secured_cluster_is_restored_alone() {
     let invited = format!("--invited {}", cluster.invitation_file(Role::Master).display());
     let address = free_address().unwrap();
     let drill = format!("restore all.volume-1 --key key --data drill --listen {address} {invited}");
-    assert!(complaint(&run(&cluster, &drill)).contains("is sound, but was not restored"));
+    assert!(complaint(&run(&cluster, &drill)).contains("is intact, but was not restored"));
     assert_eq!(std::fs::read_dir(cluster.directory().join("drill")).unwrap().count(), 0);
     refusal(&run(&cluster, &format!("{drill} --closed")), 2);
 
@@ -278,7 +278,7 @@ async fn each_group_of_a_secured_cluster_is_restored_alone() {
     cluster.restart(&master).unwrap();
     until_readable(&cluster, "/data/photos/b").await;
     refusal(&run(&cluster, "stat /data/photos/later"), 3);
-    until_printed(&cluster, "fsck --orphans", &["\n1 chunks that"]).await;
+    until_printed(&cluster, "fsck --orphans", &["don't know: 1"]).await;
 
     // The root group's backup knows the first volume at its old address, and not the second one.
     cluster.add_volume("/logs", 1).await.unwrap();

@@ -61,7 +61,7 @@ async fn file_commands_see_one_tree() {
     assert!(ok("stat /data/photos/cat").contains("0640"));
 
     let set = run(&cluster, "set /data max-entries=100");
-    assert!(set.status.success() && complaint(&set).contains("does not reach the volume /data/photos"));
+    assert!(set.status.success() && complaint(&set).contains("does not apply to the volume /data/photos"));
     assert_eq!(complaint(&run(&cluster, "set -R /data trash=1h")), "");
     assert_eq!(json_lines(&run(&cluster, "--json set /data/photos"))[0]["trash_ms"], 3_600_000);
 

@@ -201,7 +201,7 @@ async fn users_are_disabled_enabled_and_renewed() {
     }
 
     ui.act("do=create-key", "read=/a&user=ann").unwrap();
-    assert_has(&ui.get("keys").body, &["ends with its user"]);
+    assert_has(&ui.get("keys").body, &["expires with its user"]);
     let renewal = format!("do=renew-key&key-id={}", fs.list("/.gfs/keys").await.unwrap()[0].name);
     ui.act("do=renew-user&user=ann", "expires=2s").unwrap();
     assert!(!until_shown(|| ui.get("users").body, "expired").await.contains("still valid"));
@@ -209,7 +209,7 @@ async fn users_are_disabled_enabled_and_renewed() {
         ui.act(&renewal, &format!("expires={expires}")).unwrap();
         assert_eq!(ui.get("users").body.contains("expired, 1 key still valid"), is_valid, "{expires}");
     }
-    assert_has(&ui.act("do=renew-user&user=ann", "expires=1999-01-01").unwrap_err(), &["has passed"]);
+    assert_has(&ui.act("do=renew-user&user=ann", "expires=1999-01-01").unwrap_err(), &["is in the past"]);
     ui.act("do=renew-user&user=ann", "expires=3d").unwrap();
     let of_ann = Visitor::enter(ann.command(&gfs_binary().unwrap(), &["ui"]));
     assert_has(&of_ann.get("files").body, &["secured cluster", "expires <time", "in 3 days"]);
@@ -256,9 +256,9 @@ async fn share_links_are_listed_revoked_and_turned_off() {
     let status = |index: usize| get(&team.address, &links[index]).status;
     assert_has(&ann.get("files?path=/work/a").body, &["<h3>Share links", "revoke-link"]);
     for (dialog, note) in [
-        (team.about("delete", "/work/a").await, "1 share link ends"),
+        (team.about("delete", "/work/a").await, "1 share link is revoked"),
         (team.about("rename", "/work").await, "2 share links end"),
-        ("do=upload&path=/work/a".to_owned(), "1 share link ends"),
+        ("do=upload&path=/work/a".to_owned(), "1 share link is revoked"),
     ] {
         assert_has(&boss.get(&format!("ask?{dialog}")).body, &[note]);
     }

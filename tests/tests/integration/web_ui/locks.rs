@@ -27,7 +27,7 @@ async fn users_see_their_locks_and_administrators_end_them() {
     let (action, typed) = (format!("do=end-holder&session={session}"), format!("typed=k{session}"));
 
     let (screen, dialog) = (admin.get("locks").body, admin.get(&format!("ask?{action}")).body);
-    for part in [shown, "/private", "bytes 3\u{2013}7", "(tester)", "End the holder"] {
+    for part in [shown, "/private", "bytes 3\u{2013}7", "(tester)", "Evict the holder"] {
         assert!(screen.contains(part), "{part}: {screen}");
     }
     assert!(dialog.contains(shown) && dialog.contains(&format!("gfs locks --end=k{session}")), "{dialog}");
@@ -35,7 +35,7 @@ async fn users_see_their_locks_and_administrators_end_them() {
     assert!(!admin.get("locks?find=priv").body.contains(shown));
     let screen = user.get("locks").body;
     assert!(
-        screen.contains(shown) && !screen.contains("/private") && !screen.contains("End the holder"),
+        screen.contains(shown) && !screen.contains("/private") && !screen.contains("Evict the holder"),
         "{screen}"
     );
     assert_eq!(monitor.get("locks").status, 403);

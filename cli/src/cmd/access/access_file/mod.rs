@@ -60,9 +60,7 @@ async fn export_connected(session: &Session, args: &AccessExport) -> Result<()> 
     let description = Box::pin(Cluster::read(&session.fs, &root, None)).await?.describe();
     let text = render(&description, &root, if args.secrets { Secrets::Include } else { Secrets::LeaveOut });
     if text.len() > FILE_BYTES_MAX {
-        print_to_stderr(
-            "gfs: this is more than `gfs access apply` reads at once: split it into several files",
-        );
+        print_to_stderr("gfs: this export is too large for `gfs access apply`: split it into several files");
     }
     match args.output.as_deref().filter(|path| *path != Path::new("-")) {
         None => session.print(&AccessResult::Exported { toml: &text }, || text.trim_end().to_owned()),

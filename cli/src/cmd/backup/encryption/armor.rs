@@ -48,7 +48,7 @@ impl<Source: BufRead> Read for Dearmored<Source> {
                 BEGIN => {}
                 END => self.has_ended = true,
                 line => {
-                    let bytes = STANDARD.decode(line).map_err(|_| damaged_error("a line is no Base64"))?;
+                    let bytes = STANDARD.decode(line).map_err(|_| damaged_error("a line is not Base64"))?;
                     self.line = io::Cursor::new(bytes);
                 }
             }

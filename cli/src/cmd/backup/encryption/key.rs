@@ -20,7 +20,7 @@ impl PublicKey {
     pub(super) fn to_recipient(&self) -> Result<&dyn age::Recipient> {
         let (_, bytes) = bech32::decode(&self.to_string())?;
         let shared = bytes.try_into().ok().map(|point| x25519_dalek::x25519([1; 32], point));
-        ensure!(shared.is_some_and(|shared| shared != [0; 32]), "{self} is no usable key");
+        ensure!(shared.is_some_and(|shared| shared != [0; 32]), "{self} is not a usable key");
         Ok(&self.0)
     }
 }

@@ -123,7 +123,7 @@ fn keys_are_read_in_either_case() {
 fn key_of_low_order_is_refused_without_a_panic() {
     let zeros = bech32::encode::<bech32::Bech32>(bech32::Hrp::parse_unchecked("age"), &[0; 32]).unwrap();
     let error = Encryptor::new(&[PublicKey::parse(&zeros).unwrap()]).err().unwrap();
-    assert_eq!(error.to_string(), format!("{zeros} is no usable key"));
+    assert_eq!(error.to_string(), format!("{zeros} is not a usable key"));
 }
 
 #[test]

@@ -27,7 +27,7 @@ async fn directory_of(fs: &Gfs, named: &NamedDisk) -> Result<String> {
     let found = select(fs, Some(named.server), Some(&named.directory)).await?;
     let disk = found.into_iter().filter(|server| server.alive).flat_map(|server| server.disks).next();
     disk.map(|disk| disk.directory).ok_or_else(|| {
-        let what = format!("{} is silent", ServerId::from_raw(named.server));
+        let what = format!("{} is not responding", ServerId::from_raw(named.server));
         error_with_advice(exit::UNAVAILABLE, what, "start it, then run the command again")
     })
 }
@@ -67,13 +67,13 @@ impl Progress {
     /// `disk` is `None` while the server is silent.
     fn of(server: ServerId, disk: Option<&Disk>, is_stuck: bool) -> Self {
         let waits_for = match disk.map(Disk::state) {
-            None => Some(format!("{server}, which is silent")),
+            None => Some(format!("{server}, which is not responding")),
             Some(DiskState::Hanging) => Some("the disk, which hangs".to_owned()),
             Some(_) if disk.and_then(|disk| disk.health.as_ref()).is_some_and(|health| health.damaged_replicas > 0) => {
                 Some("the repair of damaged replicas: `gfs fsck` names their files, unless they are in the trash".to_owned())
             }
             Some(_) if is_stuck => Some(
-                "room or repairs elsewhere: `gfs cluster status` and `gfs explain /` say more".to_owned(),
+                "free space or repairs on other disks: `gfs cluster status` and `gfs explain /` say more".to_owned(),
             ),
             Some(_) => None,
         };
@@ -99,7 +99,7 @@ fn check_goes_on(name: &str, disk: Option<&Disk>, must_show_drain: bool) -> Resu
             ("it has failed", "other servers copy its chunks; keep the disk until `gfs fsck` exits with 0")
         }
         Some(disk) if must_show_drain && disk.health.as_ref().is_some_and(|health| !health.draining) => {
-            ("the drain was cancelled", "run the command again to restart it")
+            ("the drain was cancelled", "run the command again to restart the drain")
         }
         Some(_) => return Ok(()),
     };

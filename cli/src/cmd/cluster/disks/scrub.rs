@@ -144,7 +144,7 @@ async fn order(fs: &Gfs, listed: ServerDisks, is_for_one_disk: bool) -> Result<B
     let server = listed.server;
     let refused = |why: String| Ok(Begun { passes: Vec::new(), left_out: vec![why] });
     if !listed.alive {
-        return refused(format!("{server} is silent"));
+        return refused(format!("{server} is not responding"));
     }
     let directory = listed.disks.first().filter(|_| is_for_one_disk).map(|disk| &*disk.directory);
     let taken = match fs.admin().scrub_disks(server, directory).await {
@@ -181,7 +181,7 @@ impl Pass {
     fn stage<'a>(&mut self, all: &'a [ServerDisks]) -> Stage<'a> {
         let (disk, is_alive) = find(all, self.server, &self.directory);
         let away = match disk.map(|disk| (disk.state(), &disk.health)) {
-            _ if !is_alive => "is on a silent server",
+            _ if !is_alive => "is on a server that is not responding",
             None | Some((_, None)) => "is no longer reported",
             Some((DiskState::Failed, _)) => return Stage::GivenUp("has failed"),
             Some((DiskState::Hanging, _)) => "hangs",

@@ -41,7 +41,7 @@ pub(crate) fn explain_state(disk: &Disk) -> Option<String> {
             )
         }
         DiskState::Hanging => ": its replicas are unavailable until it answers".to_owned(),
-        DiskState::Failing => format!(": it has had too many errors, and is emptied; {left} left"),
+        DiskState::Failing => format!(": it has had too many errors, and is being emptied; {left} left"),
         DiskState::Draining => format!(": {left} left"),
         DiskState::Drained => ": safe to remove".to_owned(),
         _ => String::new(),

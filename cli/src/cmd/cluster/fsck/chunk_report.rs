@@ -269,7 +269,7 @@ pub(super) fn misplaced_as_text(
     let path = escape_controls(position.path);
     let racks = escape_controls(&racks.join(", "));
     format!(
-        "{path} #{} {}  in too few racks: {} replicas in {racks}; one is moved without your help",
+        "{path} #{} {}  in too few racks: {} replicas in {racks}; one is moved automatically",
         position.index,
         ChunkHandle::from_raw(handle),
         replicas.len()
@@ -287,12 +287,14 @@ pub(super) fn describe_health(chunk: &CheckedChunk, shortage: Option<Shortage>) 
         ChunkHealth::Lost if is_damaged(chunk) => {
             "lost in part: some blocks are corrupt in every replica".to_owned()
         }
-        ChunkHealth::Away if is_unreadable(chunk) => "away: the disks can't read some blocks now".to_owned(),
+        ChunkHealth::Away if is_unreadable(chunk) => {
+            "unavailable: the disks can't read some blocks now".to_owned()
+        }
         ChunkHealth::BelowGoal if is_damaged(chunk) || is_unreadable(chunk) => {
             "damaged: each block can be read from some replica, and the bad ones are repaired".to_owned()
         }
         ChunkHealth::Lost => "lost: no usable replica is left".to_owned(),
-        ChunkHealth::Away => "away: no server with a whole replica answers".to_owned(),
+        ChunkHealth::Away => "unavailable: no server with a complete replica responds".to_owned(),
         ChunkHealth::BelowGoal => {
             let why = Shortage::as_clause(shortage);
             format!("too few replicas: {} of {}{why}", whole_members(chunk).count(), chunk.goal)

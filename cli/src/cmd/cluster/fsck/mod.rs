@@ -46,7 +46,7 @@ const COUNT_PAUSE: Duration = Duration::from_millis(500);
 const REPORT_ATTEMPTS: u32 = 6;
 /// After this many replicas were missing indeed, the leader is believed. A lost disk may have held millions.
 const TRUE_ALARMS_MAX: u32 = 4;
-const SET_AGAIN: &str = "`gfs set -R DIRECTORY replication=N` reaches them";
+const SET_AGAIN: &str = "`gfs set -R DIRECTORY replication=N` updates them";
 
 pub(crate) async fn run(session: &Session, args: &Fsck) -> Result<()> {
     if let (Some((handle, version)), Some(server)) = (args.accept, args.from) {
@@ -177,8 +177,9 @@ impl ProblemCounts {
 
     fn describe(&self) -> String {
         let Self { files, chunks, below_goal, away, waiting, lost, damaged, misplaced, .. } = self;
+        let (files, chunks) = (count_of(*files, "file"), count_of(*chunks, "chunk"));
         format!(
-            "{files} files, {chunks} chunks: {waiting} wait for a decision, {lost} lost, {damaged} damaged, {away} away, \
+            "{files}, {chunks}: {waiting} wait for a decision, {lost} lost, {damaged} damaged, {away} unavailable, \
              {below_goal} with too few replicas, {misplaced} in too few racks"
         )
     }
@@ -202,7 +203,7 @@ impl ProblemCounts {
         let advice = |step: &str, code| Some((step.to_owned(), code));
         match (waiting, lost, damaged, away, below_goal) {
             (1.., ..) => advice(
-                "chunks that wait can't be read until you choose a replica: `gfs fsck --accept HANDLE@VERSION --from SERVER`",
+                "chunks that wait for a decision can't be read until you choose a replica: `gfs fsck --accept HANDLE@VERSION --from SERVER`",
                 exit::CORRUPTION,
             ),
             (_, 1.., ..) => advice(
@@ -212,31 +213,31 @@ impl ProblemCounts {
                 exit::CORRUPTION,
             ),
             (_, _, 1.., ..) => advice(
-                "damaged replicas are replaced without your help; if they stay, check with `gfs df` whether there is free space",
+                "damaged replicas are replaced automatically; if they stay, check with `gfs df` whether there is free space",
                 exit::CORRUPTION,
             ),
             (.., 1.., _) => advice(
-                "keep these files: start the servers that are away, see to the disks that `gfs disk list` shows with errors, or give \
+                "keep these files: start the servers that are down, fix the disks that `gfs disk list` shows with errors, or give \
                  disks to other servers (`gfs detach-disk`); if they are lost for good, choose an older replica where a \
                  command above offers one, or restore the files from a backup",
                 exit::UNAVAILABLE,
             ),
             (.., 1..) if without_space > 0 => advice(
                 &format!(
-                    "{without_space} chunks don't get their missing replicas, because other chunkservers are full: add disks or \
-                     chunkservers, or free space; `gfs df` shows how much there is, and `gfs cluster status` what can go"
+                    "missing replicas can't be made (chunks affected: {without_space}), because other chunkservers are full: add disks or \
+                     chunkservers, or free space; `gfs df` shows how much there is, and `gfs cluster status` what can be deleted"
                 ),
                 exit::UNAVAILABLE,
             ),
             (.., 1..) if without_servers > 0 => advice(
                 &format!(
-                    "{without_servers} chunks want more replicas or shards than chunkservers are alive: start those that \
+                    "{without_servers} chunks need more replicas or shards than there are live chunkservers: start those that \
                      `gfs df` shows as down, or add others"
                 ),
                 exit::UNAVAILABLE,
             ),
             (.., 1..) => advice(
-                "missing replicas are copied to other servers without your help; `gfs df` shows which servers are down",
+                "missing replicas are copied to other servers automatically; `gfs df` shows which servers are down",
                 exit::UNAVAILABLE,
             ),
             (0, 0, 0, 0, 0) if self.short_versions > 0 => advice(
@@ -304,7 +305,7 @@ impl Checker<'_> {
         let mut unchecked = std::mem::take(&mut self.silences);
         let mut first = unchecked.first().map(|(_, error)| error.clone().into());
         for Volume { path, .. } in self.session.fs.admin().unlisted_volumes().await? {
-            let why = "chunkservers know it, but the root group does not".to_owned();
+            let why = "chunkservers have its chunks, but the root group does not list it".to_owned();
             let error = Error::from(Cause::VolumeUnavailable { volume: path.clone(), why });
             let step = format!("start its masters, and run `gfs volume attach {}`", shell_quote(&path));
             first.get_or_insert_with(|| exit::with_advice(error.clone(), &step));
@@ -570,8 +571,8 @@ mod tests {
     fn advice_says_when_missing_replicas_need_help() {
         let step = |tally: &ProblemCounts| tally.advice().unwrap().0;
         let weak = || ProblemCounts { below_goal: 2, ..ProblemCounts::default() };
-        assert!(step(&weak()).contains("without your help"));
-        assert!(step(&ProblemCounts { without_space: 1, ..weak() }).contains("1 chunks don't get"));
+        assert!(step(&weak()).contains("automatically"));
+        assert!(step(&ProblemCounts { without_space: 1, ..weak() }).contains("(chunks affected: 1)"));
         assert!(step(&ProblemCounts { without_servers: 2, ..weak() }).contains("start those"));
         let lost = ProblemCounts { lost: 1, without_space: 1, ..weak() };
         assert_eq!(lost.advice().unwrap().1, exit::CORRUPTION, "lost chunks come first");

@@ -23,7 +23,7 @@ pub(super) async fn list(session: &Session) -> Result<()> {
         }
     }
     if !session.json {
-        print_line(&format!("{count} chunks that the masters don't know"))?;
+        print_line(&format!("chunks that the masters don't know: {count}"))?;
     }
     Ok(())
 }

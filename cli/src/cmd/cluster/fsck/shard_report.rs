@@ -43,7 +43,7 @@ pub(super) fn as_json<'a>(
 fn describe_health(pieces: &ChunkPieces, shortage: Option<Shortage>) -> String {
     let chunk = &pieces.chunk;
     if chunk.health() == ChunkHealth::Away && has_newer_piece(pieces) {
-        return "away: it has changed since the masters' backup, and waits for enough replicas or shards of its newest content".to_owned();
+        return "unavailable: it has changed since the masters' backup, and waits for enough replicas or shards of its newest content".to_owned();
     }
     let Some(code) = pieces.code else { return chunk_report::describe_health(chunk, shortage) };
     let (whole, needed, all) = (whole_members(chunk).count(), code.data(), code.shards());
@@ -54,7 +54,7 @@ fn describe_health(pieces: &ChunkPieces, shortage: Option<Shortage>) -> String {
         }
         ChunkHealth::Lost => format!("lost: {code} needs {needed} shards, and has {whole}"),
         ChunkHealth::Away | ChunkHealth::Waiting | ChunkHealth::Unspecified => {
-            format!("away: {code} needs {needed} shards, and {whole} can be read in full now")
+            format!("unavailable: {code} needs {needed} shards, and {whole} can be read in full now")
         }
         ChunkHealth::BelowGoal | ChunkHealth::Healthy if is_damaged(chunk) || is_unreadable(chunk) => {
             format!("damaged: each block can be decoded with {code}, and the bad shards are replaced")

@@ -14,7 +14,7 @@ const SERVERS_LISTED: usize = 20;
 const PROBLEMS: [(&str, &str); 7] = [
     ("lost", "lost: no whole replica is left"),
     ("waiting", "can't be read: every replica may have lost data"),
-    ("away", "can't be read: the chunkservers with whole replicas are silent"),
+    ("away", "can't be read: the chunkservers with complete replicas are not responding"),
     ("below_goal", "too few replicas"),
     ("draining", "a replica is on a chunkserver that is being drained"),
     ("misplaced", "in fewer racks than possible"),
@@ -251,7 +251,7 @@ impl Summary {
         let Trouble { examples, first, .. } = trouble;
         let problem = match (kind.code, first.problem.as_str()) {
             (Some(_), "lost" | "waiting") => "can't be read: too few shards are left",
-            (Some(_), "away") => "can't be read: too many chunkservers with its shards are silent",
+            (Some(_), "away") => "can't be read: too many chunkservers with its shards are not responding",
             (Some(_), "below_goal") => "shards are missing",
             (_, name) => PROBLEMS.get(kind.rank).map_or(name, |(_, words)| words),
         };

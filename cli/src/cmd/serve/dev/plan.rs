@@ -106,7 +106,7 @@ impl ClusterPlan {
         }
         if self.port == 0 || self.port.checked_add(self.servers_count()).is_none() {
             return Err(usage_error(format!(
-                "--port {}: the servers need {} ports from there on",
+                "--port {}: the servers need {} consecutive ports, so choose a lower one",
                 self.port,
                 self.servers_count()
             )));

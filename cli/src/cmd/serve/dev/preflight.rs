@@ -38,7 +38,7 @@ fn advice_for_used_address(dir: &Path, plan: &ClusterPlan, address: &str) -> Str
     let shown = dir.display();
     if has_process_at(dir, address) {
         let masters = plan.master_addresses().join(",");
-        return format!("the cluster in {shown} runs already; to use it: export GFS_MASTERS={masters}");
+        return format!("the cluster in {shown} is already running; to use it: export GFS_MASTERS={masters}");
     }
     let Some(port) = first_port_of_free_range(plan, |address| TcpListener::bind(address).is_ok()) else {
         return "stop the program that uses it".into();

@@ -122,7 +122,7 @@ pub(super) async fn keep_mounted(point: &Path, are_paths_absolute: bool) -> Resu
             return Ok(());
         }
         let line = format!(
-            "gfs: the process of the mount at {} has ended ({status}): mounting again",
+            "gfs: the process of the mount at {} has exited ({status}): mounting again",
             point.display()
         );
         match &mut log {

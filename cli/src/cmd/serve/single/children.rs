@@ -193,9 +193,9 @@ impl<'a> Children<'a> {
             let drive = directory.path().display();
             match directory.set_master_aside() {
                 Ok(()) => {
-                    tracing::warn!(%drive, "the master of a drive joins anew: its former directory is `master.set-aside`")
+                    tracing::warn!(%drive, "the master of a drive rejoins with an empty state: its old directory is now `master.set-aside`")
                 }
-                Err(error) => tracing::warn!(%drive, %error, "can't set the directory of a master aside"),
+                Err(error) => tracing::warn!(%drive, %error, "can't rename the old directory of a master"),
             }
         }
         let mut command = self.plan.command(server, self.plan.drive(self.inviter().unwrap_or(server)))?;
@@ -289,13 +289,13 @@ impl<'a> Children<'a> {
         let has_failed = |child: &Child| child.pid.is_none() && child.early_deaths >= DEATHS_MAX;
         if self.with_role(server.role).all(|(_, child)| has_failed(child)) {
             return Err(anyhow!(
-                "the {server} has ended {DEATHS_MAX} times in a row ({status}): its lines above say why"
+                "the {server} has exited {DEATHS_MAX} times in a row ({status}): its log lines above say why"
             ));
         }
         if self.supervisor.children().get(&server).is_some_and(has_failed) {
-            tracing::error!(%server, %drive, %status, "running without a server that keeps ending: check its drive");
+            tracing::error!(%server, %drive, %status, "running without a server that keeps exiting: check its drive");
         } else {
-            tracing::warn!(%server, %drive, %status, "restarting a server that has ended");
+            tracing::warn!(%server, %drive, %status, "restarting a server that has exited");
         }
         Ok(())
     }

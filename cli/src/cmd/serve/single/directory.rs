@@ -155,7 +155,7 @@ impl DataDirectory {
         if !others.is_empty() {
             tracing::warn!(
                 names = others.join(" "),
-                "directories in the data directory are no buckets: GFS_S3_BUCKETS makes buckets, and `gfs put -r` stores files"
+                "directories in the data directory are not served as buckets: GFS_S3_BUCKETS makes buckets, and `gfs put -r` stores files"
             );
         }
     }
@@ -279,7 +279,7 @@ fn explain_unwritable(path: &Path, error: io::Error) -> anyhow::Error {
     usage_error(match found.map(|found| found.uid()) {
         Ok(owner) => format!(
             "the user {user} can't write in {shown}, whose files belong to {owner}: run as that user (in a compose file: \
-             `user: \"{owner}\"`), or give the directory away with `chown -R {user} {}`",
+             `user: \"{owner}\"`), or change the directory's owner with `chown -R {user} {}`",
             shell_quote(&shown)
         ),
         Err(_) => format!("the user {user} can't make {shown}: choose another directory with --data"),

@@ -134,7 +134,7 @@ impl Drives {
         } else if drives.usable.iter().all(|drive| drive.joined_master().is_none()) {
             let first = drives.unusable.into_iter().next();
             return Err(first.map_or_else(
-                || anyhow!("none of the first drives has a master: give all drives"),
+                || anyhow!("none of the first drives has a master's data: list all drives in --data"),
                 |drive| drive.error,
             ));
         }

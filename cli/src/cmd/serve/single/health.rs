@@ -57,10 +57,10 @@ async fn check(flags: args::Health) -> Result<&'static str> {
         Some("200") => Ok("healthy"),
         Some("503") => {
             bail!(
-                "the gateway at {address} has no leading master, no chunkserver, no valid token, or too many connections"
+                "the gateway at {address} is not ready: it has no leading master, no chunkserver, no valid token, or too many connections"
             )
         }
-        _ => bail!("{address} is no gateway of release 0.7.0 or later: it answers {:?}", line.trim()),
+        _ => bail!("{address} is not a gateway of release 0.7.0 or later: it answers {:?}", line.trim()),
     }
 }
 

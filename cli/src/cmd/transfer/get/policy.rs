@@ -158,7 +158,7 @@ impl Fetch {
             wanted.close();
         }
         let mut new =
-            NewLocalFile::create(pair.directory.as_ref().context("the directory was not made")?, &wanted)?;
+            NewLocalFile::create(pair.directory.as_ref().context("can't create the directory")?, &wanted)?;
         let Salvaged { length, has_gaps } = self.salvage(pair, missing, Sink::File(&mut new.sink)).await?;
         // The earlier copy may have bytes that this one lacks.
         if has_gaps && had_gaps && !self.force {
@@ -207,7 +207,7 @@ impl Policy for Fetch {
     }
 
     async fn plan_directory(&self, pair: &Pair, is_new: bool) -> Result<DirectoryPlan> {
-        let present = pair.present.as_ref().context("the directory was not made")?;
+        let present = pair.present.as_ref().context("can't create the directory")?;
         if pair.place.is_top() {
             self.mark_as_incomplete(&self.roots[pair.place.top])?;
         }

@@ -161,7 +161,7 @@ impl Policy for Store {
 
     async fn plan_directory(&self, pair: &Pair, is_new: bool) -> Result<DirectoryPlan> {
         let (root, present) =
-            (&self.roots[pair.place.top], pair.present.as_ref().context("the directory was not made")?);
+            (&self.roots[pair.place.top], pair.present.as_ref().context("can't create the directory")?);
         if pair.place.is_top() {
             self.mark_as_incomplete(root, present).await?;
         }

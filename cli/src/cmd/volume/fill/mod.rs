@@ -71,7 +71,7 @@ pub(super) async fn run(session: &Session, args: &VolumeFill) -> Result<()> {
     let totals = FillTotals { seconds: started.elapsed().as_secs_f64(), ..filled.ok_or(Interrupted)?? };
     session.print_unsorted(&totals, || {
         format!(
-            "{to} is equal to {from}: {} files, {} directories, {}. Remove {from} when you don't need it any more.\n\
+            "{to} is equal to {from} (files: {}, directories: {}, size: {}). Remove {from} when you don't need it any more.\n\
              Mounts, watchers and confined tokens that began at the old directory still use it: start the mounts and watchers again, \
              and make the tokens again with `gfs user add --replace`.",
             totals.files,
@@ -111,7 +111,7 @@ async fn check_volume_and_source(fs: &Gfs, volume: &Named, source: &Named) -> Re
 async fn check_versions(fs: &Gfs, args: &VolumeFill, volume: &Named, source: &Named) -> Result<()> {
     if volume.entry.versioning != Versioning::Off {
         let step = match volume.entry.object_lock {
-            Some(_) => "a locked volume takes files from `gfs put` or through S3",
+            Some(_) => "copy files into a locked volume with `gfs put` or through S3",
             None => "set versions=off with `gfs set`, and turn them on when the volume is filled",
         };
         return Err(error_with_advice(exit::USAGE, format!("{} has versions", volume.path), step));

@@ -69,7 +69,7 @@ impl ClosedTop {
             return Ok(top);
         }
         let what =
-            format!("another `gfs volume fill` has taken {} over, or somebody has opened it", self.path);
+            format!("another `gfs volume fill` has taken {} over, or it was opened to users", self.path);
         Err(error_with_advice(exit::OTHER, what, "let the other command finish"))
     }
 

@@ -129,11 +129,11 @@ fn drain_of_an_operator_is_left_alone() {
 fn dead_chunkserver_leaves_once_it_is_replaced() {
     let mut facts = too_large();
     facts.stop_chunkserver(3, 5);
-    assert_waits(&plan(&facts, Chunkserver), "it is silent");
+    assert_waits(&plan(&facts, Chunkserver), "it is down");
     facts.stop_chunkserver(3, 600);
     assert_eq!(plan(&facts, Chunkserver), [UNNEEDED, STOP]);
     facts.status.chunks_below_goal = Some(1);
-    assert_waits(&plan(&facts, Chunkserver), "it is silent");
+    assert_waits(&plan(&facts, Chunkserver), "it is down");
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn unknown_state(heard: &HeardVolume, earlier: &[Finding]) -> Finding {
         Finding::new(light, Color::Grey, text).advise("Look again in a moment:", "gfs cluster status")
     };
     if heard.answers() {
-        return grey(Light::Unmeasured, format!("The volume {path} answers, but has not said how it is."));
+        return grey(Light::Unmeasured, format!("The volume {path} answers, but has sent no health report."));
     }
     let was_silent =
         |old: &Finding| old.is(Light::VolumeSilent) && old.volume == path && old.color() == Color::Red;
@@ -107,7 +107,7 @@ fn silent(heard: &HeardVolume) -> Finding {
                 "Start its first master with `gfs master --data DIR`. If you don't want the volume:",
                 format!("gfs volume remove {} --lost", shell_quote(path.as_str())),
             ),
-        VolumeState::Leaving => red(format!("The volume {path} was given up, and still has its path.")).advise(
+        VolumeState::Leaving => red(format!("The volume {path} was given up, but its path is not free yet.")).advise(
             "Wait: the path is free once no master of the volume can serve any more. This shows its state:",
             "gfs volume list",
         ),
@@ -130,7 +130,7 @@ fn silent(heard: &HeardVolume) -> Finding {
 fn unlisted(volume: &Volume) -> Finding {
     let path = volume.path.as_str();
     let text = format!(
-        "Chunkservers know the volume {path}, but the root group does not, so the tree lacks its files."
+        "Chunkservers know the volume {path}, but the root group does not, so its files are not visible."
     );
     Finding::new(Light::VolumeUnlisted, Color::Red, text).advise(
         "The root group was restored from a backup that is older than the volume. Start the masters of the volume, then:",

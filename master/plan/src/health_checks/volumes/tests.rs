@@ -151,7 +151,7 @@ fn faults_of_volumes_name_them_and_stay_apart() {
 fn chunkserver_is_reported_once_whoever_misses_it() {
     let missing = || changed(|facts| status(facts).servers[0].alive = false);
     let volumes = vec![answering(1, "/a", missing()), answering(2, "/b", missing())];
-    let silence = "The chunkserver s1 at s:1 has been silent for 0 s.";
+    let silence = "The chunkserver s1 at s:1 has not responded for 0 s.";
     assert_eq!(texts(&Facts { volumes: volumes.clone(), ..missing() }), [silence]);
     assert_eq!(texts(&root_with(volumes.clone())), [format!("For the volumes /a and /b: {silence}")]);
     assert_eq!(judged(&root_with(volumes)).chunkservers[0].color(), Color::Yellow);

@@ -220,7 +220,7 @@ pub(crate) fn open_checkpoint(path: &Path) -> io::Result<CheckpointHandle> {
         let path = path.join(&file.name);
         if none_if_absent(&path, fs::metadata(&path))?.is_none_or(|found| found.len() != file.length) {
             return Err(codec::invalid_data(
-                "a file of a checkpoint is missing, or has another length than its manifest says",
+                "a file of a checkpoint is missing, or its length differs from the manifest",
             ));
         }
     }

@@ -127,7 +127,7 @@ impl Comparisons {
 
 fn page_reply(view: &ReadView, from: &pb::RowKey, each_row: bool) -> Result<pb::ExamineReply> {
     let table =
-        Table::ALL.get(from.table as usize).ok_or_else(|| Error::bad_argument("there is no such table"))?;
+        Table::ALL.get(from.table as usize).ok_or_else(|| Error::bad_argument("no such metadata table"))?;
     let page = comparison::examine_page(view, *table, &from.key);
     let broken =
         page.broken.into_iter().map(|(key, rule)| pb::BrokenRow { key: key.into(), rule: rule.to_owned() });

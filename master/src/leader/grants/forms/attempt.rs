@@ -124,7 +124,7 @@ impl GrantDriver {
         denied_since: Moment,
     ) -> Result<(), Setback> {
         let Some(coded) = chunk.pending_coded() else {
-            return Err(Error::internal("the grant has no shards").into());
+            return Err(Error::internal("the conversion to erasure coding names no shards").into());
         };
         self.name_shards(reign, chunk, coded, readers, wanted).await?;
         fault::try_reach("grant::shards_named").await?;

@@ -105,7 +105,7 @@ impl fmt::Display for Rejected {
             }
             Self::Access { why } => write!(f, "{}", Error::from(why)),
             Self::TooManyLinks { path } => write!(f, "{path}: too many symbolic links"),
-            Self::NoQuota { entry } => write!(f, "{entry} is no directory: only directories have quotas"),
+            Self::NoQuota { entry } => write!(f, "{entry} is not a directory: only directories have quotas"),
             Self::NoSuchAttribute { name } => write!(f, "no extended attribute {name:?}"),
             Self::AttributeExists { name } => write!(f, "extended attribute {name:?} exists already"),
             Self::Empty {} => {
@@ -115,10 +115,10 @@ impl fmt::Display for Rejected {
                 write!(f, "the length can't be {asked}: only writes make the file longer than {limit} bytes")
             }
             Self::DateUnknown {} => {
-                f.write_str("the masters' clocks differ, so no retention can begin: set them")
+                f.write_str("the masters' clocks differ, so no retention can begin: synchronize them")
             }
             Self::Draining { server } => write!(f, "{server} is being drained"),
-            Self::Claimed { directory, client } => write!(f, "{directory} is claimed by {client}"),
+            Self::Claimed { directory, client } => write!(f, "{directory} is delegated to {client}"),
             Self::Changed { .. }
             | Self::Elsewhere { .. }
             | Self::HoldsVolume { .. }
@@ -157,10 +157,10 @@ impl fmt::Display for Limit {
             Self::ExtendedName {} => "the length of the attribute's name",
             Self::ExtendedBytes {} => "the size of the extended attributes",
             Self::ExtendedCount {} => "the number of extended attributes",
-            Self::Truncation {} => "the number of chunks cut off at once",
+            Self::Truncation {} => "the number of chunks truncated at once",
             Self::Writes {} => "the number of chunks in one report of writes",
             Self::Holders {} => "the number of sessions that hold the file",
-            Self::Drafts {} => "the number of drafts",
+            Self::Drafts {} => "the number of small files being uploaded",
             Self::Ids {} => "the number of reserved ids",
             Self::LockRanges {} => "the number of locked ranges in the file",
             Self::SessionLocks {} => "the number of locked ranges of the client",

@@ -640,21 +640,21 @@ fn rejections_new_in_version_2_become_client_errors() {
         e4 has changed, or is not the expected entry: look it up again; Never: e4 has changed, or is not the expected entry: look it up again
         /a: too many symbolic links; Never: bad argument: /a: too many symbolic links
         the quota of /a is reached: at most 300 files and directories; Never: the quota of /a is reached: at most 300 files and directories
-        e4 is no directory: only directories have quotas; Never: bad argument: e4 is no directory: only directories have quotas
+        e4 is not a directory: only directories have quotas; Never: bad argument: e4 is not a directory: only directories have quotas
         no extended attribute "user.a"; Never: extended attribute "user.a": not found
         extended attribute "user.a" exists already; Never: extended attribute "user.a": exists already
         attribute names and link targets must not be empty or contain NUL bytes; Never: bad argument: attribute names and link targets must not be empty or contain NUL bytes
         the length can't be 300: only writes make the file longer than 5 bytes; Never: bad argument: the length can't be 300: only writes make the file longer than 5 bytes
         s4 is being drained; Later: s4, which is being drained, is busy: try again later
-        e4 is claimed by k6; Later: e4, to which another client is adding files, is busy: try again later
-        bad argument: this cluster is open and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master; Never: bad argument: this cluster is open and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master
-        permission denied: /a: this needs the right r; Never: permission denied: /a: this needs the right r
-        deletions are stopped in this cluster: `gfs cluster status` says why, and how an administrator lets them go on; Never: deletions are stopped in this cluster: `gfs cluster status` says why, and how an administrator lets them go on
-        /v belongs to a volume, or lies outside of this one: use a program of release 0.6 or later, and in Rust `Gfs`; Never: /v belongs to a volume, or lies outside of this one: use a program of release 0.6 or later, and in Rust `Gfs`
+        e4 is delegated to k6; Later: another client is adding files to e4, so it is busy: try again later
+        bad argument: this cluster is unsecured and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master; Never: bad argument: this cluster is unsecured and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master
+        permission denied: /a: this needs read permission; Never: permission denied: /a: this needs read permission
+        deletions are stopped in this cluster: `gfs cluster status` says why, and how an administrator resumes them; Never: deletions are stopped in this cluster: `gfs cluster status` says why, and how an administrator resumes them
+        /v belongs to a volume, or lies outside of this one: use a program of release 0.6 or later (in Rust, the type `Gfs`); Never: /v belongs to a volume, or lies outside of this one: use a program of release 0.6 or later (in Rust, the type `Gfs`)
         /a can't be moved, removed or copied as a whole while /a/v is a volume: see `gfs volume --help`; Never: /a can't be moved, removed or copied as a whole while /a/v is a volume: see `gfs volume --help`
-        the list of volumes, which has just changed, is busy: try again later; Later: the list of volumes, which has just changed, is busy: try again later
+        the list of volumes has just changed, so it is busy: try again later; Later: the list of volumes has just changed, so it is busy: try again later
         /v: nobody can remove this version or shorten its compliance retention until 1970-01-01T00:00:01Z; Never: /v: nobody can remove this version or shorten its compliance retention until 1970-01-01T00:00:01Z
         c1 may still be written; Later: c1: a new lease is being granted
-        the masters' clocks differ, so no retention can begin: set them; Later: unavailable: the masters' clocks differ, so no retention can begin: set them
+        the masters' clocks differ, so no retention can begin: synchronize them; Later: unavailable: the masters' clocks differ, so no retention can begin: synchronize them
     "#]].assert_eq(&encoded);
 }

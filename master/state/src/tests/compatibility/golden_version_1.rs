@@ -596,7 +596,7 @@ fn refusals_become_client_errors() {
         bad grant: Fresh; Never: internal error: bad grant: Fresh
         session k6 has expired: open a new one; Never: session k6 has expired: open a new one
         k6:300 was acknowledged by the client; Never: bad argument: k6:300 was acknowledged by the client
-        request k6:300 must wait until request 1 is acknowledged; Later: the session's window of requests is busy: try again later
+        request k6:300 must wait until request 1 is acknowledged; Later: this session's queue of requests is busy: try again later
         request id k6:300 was used for another command; Never: bad argument: request id k6:300 was used for another command
         there is no cluster yet; Later: unavailable: there is no cluster yet
         there is already a cluster: aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa; Never: bad argument: there is already a cluster: aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa
@@ -605,7 +605,7 @@ fn refusals_become_client_errors() {
         the state on this master can't be read; Never: internal error: the state on this master can't be read
         c1 belongs to several files, so it must be copied before it is written; Later: c1: a new lease is being granted
         c1 may still be written; Later: c1: a new lease is being granted
-        a snapshot of e4 is being made; Later: e4, of which a snapshot is being made, is busy: try again later
+        a snapshot of e4 is being made; Later: a snapshot of e4 is being made, so it is busy: try again later
         the lease of c1 can't be revoked, so no snapshot was made; Later: c1: no live replica
     "#]].assert_eq(&encoded);
 }

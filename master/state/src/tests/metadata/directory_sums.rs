@@ -171,7 +171,7 @@ fn quotas_limit_names_and_bytes() {
             add e6 1 1 1                     -> rejected: the quota of /q is reached: at most 100 bytes
             change /q bytes=0                -> directory e2
             add e6 1 1 1                     -> added c2 at #1
-            change /q/e entries=5            -> rejected: e6 is no directory: only directories have quotas
+            change /q/e entries=5            -> rejected: e6 is not a directory: only directories have quotas
         "#]],
     );
 }

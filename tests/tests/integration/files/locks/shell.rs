@@ -182,7 +182,7 @@ async fn ended_holder_stops_its_command_with_all_children() {
     for (traps, script, last_words) in cases {
         let holder = ShellHolder::start_with_traps(&cluster, &["/f"], traps, script);
         let session = format!("k{}", json_of(&cluster, &["locks"])["session"]);
-        assert!(operate(&cluster, &["locks", "--end", &session]).starts_with(&format!("ended {session}")));
+        assert!(operate(&cluster, &["locks", "--end", &session]).starts_with(&format!("evicted {session}")));
         let output = holder.end().await;
         assert!(output.status.code() == LOCK_LOST && output.stdout == last_words.as_bytes(), "{output:?}");
         assert!(complaint(&output).contains("the lock on /f was lost"), "{output:?}");

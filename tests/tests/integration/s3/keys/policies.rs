@@ -258,7 +258,7 @@ async fn key_has_its_policy_in_place_of_grants() {
         ["--policy", file.to_str().unwrap()]
     };
     let refused = cluster.run_gfs(&[&["key", "create"][..], &save(&statements)].concat()).unwrap();
-    assert!(complaint(&refused).contains("has no Principal"), "{refused:?}");
+    assert!(complaint(&refused).contains("must not have a Principal"), "{refused:?}");
     for statement in &mut statements {
         statement.as_object_mut().unwrap().remove("Principal");
     }

@@ -34,7 +34,7 @@ const USER_NAME_BYTES_MAX: usize = 64;
 const GROUPS_MAX: usize = 256;
 const KINDS: [UserKind; 6] =
     [UserKind::User, UserKind::Admin, UserKind::Host, UserKind::Gateway, UserKind::Monitor, UserKind::Backup];
-const NO_FILES: &str = "no file or variable can be named here";
+const NO_FILES: &str = "a file or variable is not allowed here: write the value itself";
 
 #[derive(Default)]
 pub(super) struct Parsed {
@@ -182,7 +182,7 @@ fn parse_user(name: &str, table: &mut Table<'_>, places: Places<'_>) -> UserEntr
         || !name.chars().all(is_allowed)
     {
         let text = format!(
-            "the name of a user has up to {USER_NAME_BYTES_MAX} letters, digits and the signs . _ - @ $, and no - at its start"
+            "a user name must have at most {USER_NAME_BYTES_MAX} letters, digits and . _ - @ $, and must not start with -"
         );
         table.refuse("", &text);
     }
@@ -220,7 +220,7 @@ fn parse_key(
     policies: &BTreeMap<&str, String>,
 ) -> KeyEntry {
     if !keys::is_valid_key_id(id) {
-        table.refuse("", "the id of a key has 3 to 128 letters, digits and the signs - _ . @ +, and no - . @ + at its start");
+        table.refuse("", "the id of a key must have 3 to 128 letters, digits and - _ . @ +, and must not start with - . @ +");
     }
     let checked = |secret: String| match keys::validate_secret(&secret) {
         Ok(()) => Ok(Secret(secret)),
@@ -259,7 +259,7 @@ fn parse_key(
 
 fn parse_bucket(name: &str, table: &mut Table<'_>, places: Places<'_>) -> BucketEntry {
     if !is_bucket_name(name) {
-        table.refuse("", "the name of a bucket has 3 to 63 small letters, digits, `-` and `.`");
+        table.refuse("", "a bucket name must have 3 to 63 lower-case letters, digits, `-` and `.`");
     }
     let owner = |text: &str| {
         if is_digits(text) { parse_number(text).map(Owner::Uid) } else { Ok(Owner::User(text.to_owned())) }
@@ -350,7 +350,7 @@ fn parse_lifecycle_rule(table: &mut Table<'_>) -> Rule {
     let bytes = |text: &str| {
         Some(parse_bytes(text)?)
             .filter(|bytes| i64::try_from(*bytes).is_ok())
-            .ok_or_else(|| "this is too large".to_owned())
+            .ok_or_else(|| "this size is too large".to_owned())
     };
     let mut rule = Rule::default();
     rule.id = table.one("id", any_text).unwrap_or_default();
@@ -391,13 +391,13 @@ fn take_versions(table: &mut Table<'_>, bucket: &mut BucketEntry) {
     bucket.retention = table.one("retention", or_word("none", parse_default_retention));
     bucket.longest_retention = table.one("longest-retention", parse_period);
     if bucket.lock == Some(true) && bucket.versioning.is_some_and(|it| it != Versioning::On) {
-        table.refuse("versions", "a locked bucket keeps its versions on: write \"on\"");
+        table.refuse("versions", "a bucket with an object lock needs versioning: write \"on\"");
     }
     for name in ["retention", "longest-retention"] {
         if table.has(name) && bucket.lock != Some(true) {
             table.refuse(
                 name,
-                "this belongs to an object lock, which can never be taken away: add lock = true",
+                "this setting needs an object lock, which can never be removed: add lock = true",
             );
         }
     }
@@ -419,7 +419,7 @@ fn take_storage(table: &mut Table<'_>, bucket: &mut BucketEntry) {
     bucket.coding = code.map(|own| own.map(|code| code.map(Coding::new).map_or(Coding::none(), with_code)));
     for name in ["after", "racks"] {
         if table.has(name) && code.flatten().flatten().is_none() {
-            table.refuse(name, "this belongs to an erasure code: add one, such as code = \"4+2\"");
+            table.refuse(name, "this setting needs an erasure code: add one, such as code = \"4+2\"");
         }
     }
 }

@@ -66,7 +66,7 @@ fn text_of(value: &DeValue<'_>) -> Result<String, String> {
         DeValue::Boolean(value) => Ok(value.to_string()),
         DeValue::Datetime(date) => Ok(date.to_string()),
         DeValue::Integer(_) | DeValue::Float(_) | DeValue::Array(_) | DeValue::Table(_) => {
-            Err("write one text in quotes, or a whole decimal number".to_owned())
+            Err("write one string in quotes, or a decimal integer".to_owned())
         }
     }
 }
@@ -120,7 +120,7 @@ impl<'a> Table<'a> {
         name: &'static str,
         parse: impl FnOnce(&str) -> Result<T, String>,
     ) -> Option<T> {
-        self.take(name, |value| parse(value.as_str().ok_or("write a text in quotes")?))
+        self.take(name, |value| parse(value.as_str().ok_or("write a quoted string")?))
     }
 
     /// A single value counts as a list of one.

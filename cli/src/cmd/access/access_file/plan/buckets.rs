@@ -212,7 +212,7 @@ impl Planner<'_> {
                 "the policy of {bucket} denies {name:?}, who is neither a user nor a key: check the name"
             ));
         }
-        notes.extend(needs.is_public.then(|| format!("the policy of {bucket} lets in the public")));
+        notes.extend(needs.is_public.then(|| format!("the policy of {bucket} allows public access")));
         let Ownership { owner, mode, .. } = ownership;
         if needs.has_allow
             && owner != 0
@@ -220,7 +220,7 @@ impl Planner<'_> {
             && !users().any(|user| user.uid == owner)
         {
             wrong.push(format!(
-                "an Allow lends the rights of the bucket's owner, but no user will have the uid {owner}: choose another owner"
+                "an Allow grants the permissions of the bucket's owner, but no user will have the uid {owner}: choose another owner"
             ));
         }
         let was_hidden = pair.wanted.mode.is_none() && pair.present.hidden_policy.is_some();
@@ -312,7 +312,7 @@ impl Planner<'_> {
         let is_locked = present.lock == Some(true);
         if !wanted.lock? {
             if is_locked {
-                self.refuse(&pair.subject, "lock", "an object lock can't be taken away: write lock = true");
+                self.refuse(&pair.subject, "lock", "an object lock can't be removed: write lock = true");
             }
             return None;
         }
@@ -325,7 +325,7 @@ impl Planner<'_> {
             self.refuse(
                 &pair.subject,
                 "retention",
-                "this is longer than the longest: raise longest-retention",
+                "this retention exceeds the bucket's maximum: raise longest-retention",
             );
         }
         if !is_locked {
@@ -336,7 +336,7 @@ impl Planner<'_> {
                     "only an empty bucket can get an object lock: choose a new bucket",
                 );
             }
-            self.found.notes.push(format!("the object lock of {} can never be taken away", pair.name));
+            self.found.notes.push(format!("the object lock of {} can never be removed", pair.name));
         }
         Some(ObjectLock::new().with_default(default).with_longest(longest))
     }
@@ -345,7 +345,7 @@ impl Planner<'_> {
         let text = if pair.present.has_foreign_versions {
             "a directory above or below the bucket keeps versions: leave out versions and lock"
         } else if storage.versioning.is_some() && pair.present.entry.lock == Some(true) {
-            "a locked bucket keeps its versions on: write versions = \"on\""
+            "a bucket with an object lock needs versioning: write versions = \"on\""
         } else if storage.versioning == Some(Versioning::Off) && pair.present.has_old_versions {
             "the bucket has old versions: write versions = \"suspended\""
         } else {

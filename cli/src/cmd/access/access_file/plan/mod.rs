@@ -108,9 +108,7 @@ impl Plan {
     pub(crate) async fn carry_out(&self, fs: &Gfs) -> Result<()> {
         for step in &self.steps {
             let done = Box::pin(step.carry_out(fs, &self.root)).await;
-            done.with_context(|| {
-                format!("stopped at the {}, and the next run goes on there", step.subject())
-            })?;
+            done.with_context(|| format!("can't apply the {} (the next run resumes there)", step.subject()))?;
         }
         Ok(())
     }

@@ -47,7 +47,7 @@ impl Planner<'_> {
             if names.iter().any(|name| self.found.touched_users.contains(*name)) {
                 self.found
                     .notes
-                    .push(format!("{} share the uid {uid}, and so their files", names.join(" and ")));
+                    .push(format!("{} share the uid {uid}, so they own the same files", names.join(" and ")));
             }
         }
     }
@@ -109,7 +109,7 @@ impl Planner<'_> {
             let flag =
                 if user.kind == UserKind::User { format!("uid {}", user.uid) } else { kind.to_owned() };
             let text = format!(
-                "{name} is of the kind {was}, and another kind ends its token: first run `gfs user add {name} --replace --{flag}`"
+                "{name} is of the kind {was}, and changing the kind revokes its token: first run `gfs user add {name} --replace --{flag}`"
             );
             self.refuse(subject, "kind", text);
         }
@@ -189,7 +189,7 @@ impl Planner<'_> {
             Err(text) => return self.refuse(&subject, "user", text),
         };
         if end == Some(KeyEnd::WithUser) && user.is_none() {
-            return self.refuse(&subject, "expires", "with-user needs a user: add user = \"NAME\"");
+            return self.refuse(&subject, "expires", "expires with-user needs a user: add user = \"NAME\"");
         }
         if let Err(error) = keys::validate(&new) {
             return self.refuse(&subject, "", message_of(&error.into()));
@@ -199,7 +199,7 @@ impl Planner<'_> {
             return self.refuse(
                 &subject,
                 "",
-                "the key has lost its user: add user = \"NAME\", or leave the key out",
+                "the key's user no longer exists: add user = \"NAME\", or leave the key out",
             );
         }
         let settings = differing([

@@ -123,6 +123,6 @@ final class Identity {
   }
 
   static IOException unknown(Accounts accounts, String text) {
-    return new IOException("this machine has no " + accounts.noun + " \"" + text + "\": give the number");
+    return new IOException("this machine has no " + accounts.noun + " \"" + text + "\": give a numeric id");
   }
 }

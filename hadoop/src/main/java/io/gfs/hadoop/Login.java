@@ -97,7 +97,7 @@ final class Login {
     Message found = connection.tokenIn(settings.tokenFile);
     String token = found.text();
     if (token.isEmpty()) {
-      throw new Withheld("the saved token of this user or machine stays here: "
+      throw new Withheld("the saved token of this user or machine is not passed to jobs: "
           + "name the file of the job's token in GFS_TOKEN_FILE or fs.gfs.token.file");
     }
     // The file may have got another token since the connection was made.

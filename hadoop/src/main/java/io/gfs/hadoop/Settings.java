@@ -34,7 +34,7 @@ final class Settings {
     authority = isBorrowed(cluster.getAuthority(), usual) ? null : cluster.getAuthority();
     if (configuration.get(key("token")) != null) {
       throw new IOException(key("token")
-          + " is refused, because settings reach logs: save the token in a file, and set fs.gfs.token.file");
+          + " is refused, because settings get logged: save the token in a file, and set fs.gfs.token.file");
     }
     masters = findMasters();
     if (authority != null && cluster.getHost() == null) {
@@ -80,7 +80,7 @@ final class Settings {
     String key = PREFIX + authority + ".masters";
     String named = configuration.getTrimmed(key, authority.contains(":") ? authority : "");
     if (named.isEmpty()) {
-      throw new IOException("no cluster is named " + authority + ": write gfs:///" + authority
+      throw new IOException("unknown cluster name " + authority + ": write gfs:///" + authority
           + " if it is a directory, or gfs://" + authority + ":PORT if it is a master, or set " + key);
     }
     return named;
