@@ -12,7 +12,7 @@ use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::rpc;
+use crate::state::rpc::{requests, rpc};
 use crate::tree::route::Effect;
 use crate::values::address::{At, parse_path};
 
@@ -300,6 +300,16 @@ fn request_with(user: pb::UserRecord) -> pb::PutUserRequest {
 }
 
 impl MasterGroup {
+    requests! { change_setting:
+        disable_user(name: &str) -> () =
+            access.disable_user(pb::DisableUserRequest { name: name.to_owned(), is_disabled: true });
+        enable_user(name: &str) -> () =
+            access.disable_user(pb::DisableUserRequest { name: name.to_owned(), is_disabled: false });
+        remove_user(name: &str) -> () = access.remove_user(pb::RemoveUserRequest { name: name.to_owned() });
+        revoke_server(server: ServerId) -> () =
+            access.revoke(pb::RevokeServerRequest { server: server.raw() });
+    }
+
     #[gfs_transport::boxed]
     pub(crate) async fn identify(&self, request: pb::IdentifyRequest) -> Result<pb::IdentifyReply> {
         match self.ask_upgraded_leader(rpc!(access.identify(request))).await {
@@ -403,19 +413,6 @@ impl MasterGroup {
         if user.is_disabled { self.disable_user(&user.name).await } else { Ok(()) }
     }
 
-    pub(crate) async fn disable_user(&self, name: &str) -> Result<()> {
-        self.send_disable_user(pb::DisableUserRequest { name: name.to_owned(), is_disabled: true }).await
-    }
-
-    pub(crate) async fn enable_user(&self, name: &str) -> Result<()> {
-        self.send_disable_user(pb::DisableUserRequest { name: name.to_owned(), is_disabled: false }).await
-    }
-
-    #[gfs_transport::boxed]
-    async fn send_disable_user(&self, request: pb::DisableUserRequest) -> Result<()> {
-        self.change_setting(rpc!(access.disable_user(request))).await
-    }
-
     /// Stores a user. The token is made here, so the masters see only its hash, and a retry is harmless.
     #[gfs_transport::boxed]
     async fn put_user(&self, request: pb::PutUserRequest) -> Result<Token> {
@@ -432,12 +429,6 @@ impl MasterGroup {
         let expires_ms = expires.map(|date| to_unix_ms(date).raw());
         let request = pb::RenewUserRequest { name: name.to_owned(), expires_ms };
         self.change_setting(rpc!(access.renew_user(request))).await
-    }
-
-    #[gfs_transport::boxed]
-    pub(crate) async fn remove_user(&self, name: &str) -> Result<()> {
-        let request = pb::RemoveUserRequest { name: name.to_owned() };
-        self.change_setting(rpc!(access.remove_user(request))).await
     }
 
     #[gfs_transport::boxed]
@@ -471,12 +462,6 @@ impl MasterGroup {
         let reply = self.ask_upgraded_leader(rpc!(access.invite(request))).await?;
         let invitation = invitation.with_contact(&reply.contact.unwrap_or_default());
         Ok((invitation, Duration::from_millis(reply.expires_in_ms)))
-    }
-
-    #[gfs_transport::boxed]
-    pub(crate) async fn revoke_server(&self, server: ServerId) -> Result<()> {
-        let request = pb::RevokeServerRequest { server: server.raw() };
-        self.change_setting(rpc!(access.revoke(request))).await
     }
 }
 

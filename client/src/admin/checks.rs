@@ -5,7 +5,8 @@ use std::time::Duration;
 use gfs_types::{Result, pb};
 
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::rpc;
+use crate::state::rpc::{requests, rpc};
+use crate::values::durations::to_ms;
 
 /// How often the leader is asked how far a comparison is.
 const POLL_PERIOD: Duration = Duration::from_millis(200);
@@ -13,9 +14,13 @@ const POLL_PERIOD: Duration = Duration::from_millis(200);
 const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl MasterGroup {
-    #[gfs_transport::boxed]
-    pub(crate) async fn check_status(&self) -> Result<pb::CheckStatus> {
-        self.ask_upgraded_leader(rpc!(checks.status(pb::CheckStatusRequest {}))).await
+    requests! { ask_upgraded_leader:
+        check_status() -> pb::CheckStatus = checks.status(pb::CheckStatusRequest {});
+    }
+    requests! { change_setting:
+        set_deletions(allowed: bool) -> () = checks.set_deletions(pb::SetDeletionsRequest { allowed });
+        set_backup_period(period: Duration) -> () =
+            checks.set_backup_period(pb::SetBackupPeriodRequest { period_ms: to_ms(period) });
     }
 
     /// `add_rows` gets the number of rows that were compared since its last call.
@@ -37,19 +42,6 @@ impl MasterGroup {
             request.ticket = comparison.ticket;
             tokio::time::sleep(POLL_PERIOD).await;
         }
-    }
-
-    #[gfs_transport::boxed]
-    pub(crate) async fn set_deletions(&self, allowed: bool) -> Result<()> {
-        let request = pb::SetDeletionsRequest { allowed };
-        self.change_setting(rpc!(checks.set_deletions(request))).await
-    }
-
-    #[gfs_transport::boxed]
-    pub(crate) async fn set_backup_period(&self, period: Duration) -> Result<()> {
-        let request =
-            pb::SetBackupPeriodRequest { period_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX) };
-        self.change_setting(rpc!(checks.set_backup_period(request))).await
     }
 
     #[gfs_transport::boxed]

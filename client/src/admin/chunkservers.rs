@@ -7,8 +7,9 @@ use gfs_types::id::{EntryId, ServerId};
 use gfs_types::{Error, Result, pb};
 
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::rpc;
+use crate::state::rpc::{requests, rpc};
 use crate::state::session::Answer;
+use crate::values::durations::to_ms;
 
 /// A chunkserver in the cluster's list.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -111,6 +112,17 @@ impl StopCheck {
 }
 
 impl MasterGroup {
+    requests! { change_setting:
+        drain_server(server: ServerId, cancel: bool) -> () =
+            servers.drain(pb::DrainRequest { server: server.raw(), cancel });
+        maintain_server(server: ServerId, duration: Duration) -> () =
+            servers.maintain(pb::MaintainRequest { server: server.raw(), duration_ms: to_ms(duration) });
+        set_lost_after(time: Duration) -> () =
+            servers.set_lost_after(pb::SetLostAfterRequest { lost_after_ms: to_ms(time) });
+        set_repair_rate(bytes_per_second: u64) -> () =
+            servers.set_repair_rate(pb::SetRepairRateRequest { bytes_per_second });
+    }
+
     /// Asks the leader to change a setting. Repeating such a request does no harm, so it needs no request id.
     pub(super) async fn change_setting<F: Answer<pb::RevReply>>(
         &self,
@@ -137,44 +149,6 @@ impl MasterGroup {
         reply.servers.into_iter().map(listed).collect()
     }
 
-    pub(crate) async fn drain_server(&self, server: ServerId, cancel: bool) -> Result<()> {
-        let request = pb::DrainRequest { server: server.raw(), cancel };
-        self.change_setting(rpc!(servers.drain(request))).await
-    }
-
-    /// Returns the directories of the disks that have taken the order. Repeating it does no harm.
-    #[gfs_transport::boxed]
-    pub(crate) async fn order_disks(
-        &self,
-        server: ServerId,
-        directory: &str,
-        action: pb::DiskAction,
-    ) -> Result<Vec<String>> {
-        let request = pb::OrderDisksRequest {
-            server: server.raw(),
-            directory: directory.to_owned(),
-            action: action.into(),
-        };
-        Ok(self.ask_upgraded_leader(rpc!(servers.order_disks(request))).await?.directories)
-    }
-
-    pub(crate) async fn maintain_server(&self, server: ServerId, duration: Duration) -> Result<()> {
-        let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        let request = pb::MaintainRequest { server: server.raw(), duration_ms };
-        self.change_setting(rpc!(servers.maintain(request))).await
-    }
-
-    pub(crate) async fn set_lost_after(&self, time: Duration) -> Result<()> {
-        let lost_after_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let request = pb::SetLostAfterRequest { lost_after_ms };
-        self.change_setting(rpc!(servers.set_lost_after(request))).await
-    }
-
-    pub(crate) async fn set_repair_rate(&self, bytes_per_second: u64) -> Result<()> {
-        let request = pb::SetRepairRateRequest { bytes_per_second };
-        self.change_setting(rpc!(servers.set_repair_rate(request))).await
-    }
-
     #[gfs_transport::boxed]
     pub(crate) async fn check_stop(
         &self,
@@ -191,26 +165,18 @@ impl MasterGroup {
                 from: Some(from),
                 one_at_a_time: stop == Stop::OneAtATime,
             };
-            let page;
-            (page, next) = self.check_stop_page(request).await?;
-            all.add(page);
+            let reply = self.ask_upgraded_leader(rpc!(servers.check_stop(request))).await?;
+            self.observe_rev(reply.rev);
+            let file = |file: pb::AffectedFile| AffectedFile {
+                id: EntryId::from_raw(file.id),
+                path: Some(file.path).filter(|path| !path.is_empty()),
+                unreadable: file.unreadable,
+                below: file.below,
+            };
+            let files = reply.files.into_iter().map(file).collect();
+            all.add(StopCheck { unreadable: reply.unreadable, below: reply.below, files, more: reply.more });
+            next = reply.next;
         }
         Ok(all)
-    }
-
-    async fn check_stop_page(&self, request: pb::CheckStopRequest) -> Result<(StopCheck, Option<u64>)> {
-        let reply = self.ask_upgraded_leader(rpc!(servers.check_stop(request))).await?;
-        self.observe_rev(reply.rev);
-        let file = |file: pb::AffectedFile| AffectedFile {
-            id: EntryId::from_raw(file.id),
-            path: Some(file.path).filter(|path| !path.is_empty()),
-            unreadable: file.unreadable,
-            below: file.below,
-        };
-        let files = reply.files.into_iter().map(file).collect();
-        Ok((
-            StopCheck { unreadable: reply.unreadable, below: reply.below, files, more: reply.more },
-            reply.next,
-        ))
     }
 }

@@ -13,6 +13,7 @@ use gfs_types::{Error, Result, Retry, pb};
 
 use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
 use crate::state::rpc::rpc;
+use crate::values::durations::to_ms;
 
 /// How many masters are tried as the relay of one question.
 const RELAYS_MAX: usize = 3;
@@ -114,7 +115,7 @@ impl MasterGroup {
         filter: &str,
         duration: Duration,
     ) -> Result<pb::ProcessReport> {
-        let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        let duration_ms = to_ms(duration);
         let log = Some(pb::LogChange { filter: filter.to_owned(), duration_ms });
         self.ask_process(process, pb::ProcessQuestion { log, ..Default::default() }).await
     }

@@ -12,7 +12,7 @@ use tonic::Streaming;
 
 use crate::state::core::Core;
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::rpc;
+use crate::state::rpc::{requests, rpc};
 
 /// A stream with a backup of the metadata: the bytes of a file that `gfs restore` reads.
 #[derive(Debug)]
@@ -60,16 +60,11 @@ impl Backup {
 }
 
 impl MasterGroup {
-    #[gfs_transport::boxed]
-    pub(crate) async fn promote_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
-        let request = pb::PromoteMasterRequest { master: master.raw() };
-        Ok(self.ask_upgraded_leader(rpc!(masters.promote(request))).await?.members)
-    }
-
-    #[gfs_transport::boxed]
-    pub(crate) async fn remove_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
-        let request = pb::RemoveMasterRequest { master: master.raw() };
-        Ok(self.ask_upgraded_leader(rpc!(masters.remove(request))).await?.members)
+    requests! { ask_upgraded_leader:
+        promote_master(master: MasterId) -> Vec<MasterMember> =
+            masters.promote(pb::PromoteMasterRequest { master: master.raw() }).members;
+        remove_master(master: MasterId) -> Vec<MasterMember> =
+            masters.remove(pb::RemoveMasterRequest { master: master.raw() }).members;
     }
 
     #[gfs_transport::boxed]

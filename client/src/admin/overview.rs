@@ -6,7 +6,8 @@ use gfs_types::overview::{ClusterOverview, FindingChange, TrafficCurve};
 use gfs_types::{Error, Result, Retry, pb};
 
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::rpc;
+use crate::state::rpc::{requests, rpc};
+use crate::values::durations::to_ms;
 
 /// If no leader answers for this long, the overview says so. An election takes far less.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(4);
@@ -22,6 +23,14 @@ pub enum Span {
 }
 
 impl MasterGroup {
+    requests! { ask_upgraded_leader:
+        traffic(span: Span) -> TrafficCurve = insight.traffic(pb::TrafficRequest { day: span == Span::Day });
+        finding_changes(age: Duration) -> Vec<FindingChange> =
+            insight.finding_changes(pb::FindingChangesRequest { age_ms: to_ms(age) }).changes;
+        full_quotas() -> Vec<String> = insight.full_quotas(pb::FullQuotasRequest {}).directories;
+        space_usage() -> pb::SpaceUsage = insight.space(pb::SpaceRequest {});
+    }
+
     #[gfs_transport::boxed]
     pub(crate) async fn overview(&self) -> Result<ClusterOverview> {
         let why = match self.ask_for_overview().await {
@@ -29,11 +38,8 @@ impl MasterGroup {
             Err(error) if error.retry() != Retry::Never => error.to_string(),
             answer => return answer,
         };
-        Ok(ClusterOverview::without_leader(
-            self.cluster.to_string(),
-            &why,
-            self.sessions.environment().clock.wall(),
-        ))
+        let now = self.sessions.environment().clock.wall();
+        Ok(ClusterOverview::without_leader(self.cluster.to_string(), &why, now))
     }
 
     async fn ask_for_overview(&self) -> Result<ClusterOverview> {
@@ -50,28 +56,5 @@ impl MasterGroup {
             }
         };
         Ok(ClusterOverview::of_older_leader(&details, self.sessions.environment().clock.wall()))
-    }
-
-    #[gfs_transport::boxed]
-    pub(crate) async fn traffic(&self, span: Span) -> Result<TrafficCurve> {
-        let request = pb::TrafficRequest { day: span == Span::Day };
-        self.ask_upgraded_leader(rpc!(insight.traffic(request))).await
-    }
-
-    #[gfs_transport::boxed]
-    pub(crate) async fn finding_changes(&self, age: Duration) -> Result<Vec<FindingChange>> {
-        let request =
-            pb::FindingChangesRequest { age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX) };
-        Ok(self.ask_upgraded_leader(rpc!(insight.finding_changes(request))).await?.changes)
-    }
-
-    #[gfs_transport::boxed]
-    pub(crate) async fn full_quotas(&self) -> Result<Vec<String>> {
-        Ok(self.ask_upgraded_leader(rpc!(insight.full_quotas(pb::FullQuotasRequest {}))).await?.directories)
-    }
-
-    #[gfs_transport::boxed]
-    pub(crate) async fn space_usage(&self) -> Result<pb::SpaceUsage> {
-        self.ask_upgraded_leader(rpc!(insight.space(pb::SpaceRequest {}))).await
     }
 }

@@ -1,9 +1,10 @@
 //! The older calls for names and whole files.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use gfs_transport::Environment;
 use gfs_types::id::{ClusterId, EntryId};
 use gfs_types::size::ChunkBytes;
@@ -19,7 +20,7 @@ use crate::file::open_file::OpenFile;
 use crate::namespace::extended_attributes::Replace;
 use crate::namespace::files_service::Names;
 use crate::namespace::search::{Found, Search};
-use crate::namespace::trash::Trashed;
+use crate::namespace::trash::{Deleted, PutBack, Trashed, newest_at, newest_below, not_in_trash};
 use crate::state::handle::Client;
 use crate::transfer::replace_plan::{PutOptions, UploadOptions};
 use crate::transfer::whole_files::TransferError;
@@ -167,7 +168,7 @@ impl Client {
     /// The entries of a directory with their attributes, sorted by name and fetched page by page.
     #[deprecated(note = "use `Gfs::list`")]
     pub fn browse(&self, directory: impl Into<At>) -> BoxStream<'static, Result<Attributes>> {
-        self.core.list_attributes(directory, Names::new())
+        self.browse_with(directory, Names::new())
     }
     /// Some of the entries of a directory with their attributes, sorted by name and fetched page by page.
     #[deprecated(note = "use `Gfs::list`")]
@@ -176,7 +177,10 @@ impl Client {
         directory: impl Into<At>,
         names: Names,
     ) -> BoxStream<'static, Result<Attributes>> {
-        self.core.list_attributes(directory, names)
+        self.core.stream_pages(Ok(directory.into()), names.first_after(), move |core, directory, after| {
+            let names = names.clone().after(after);
+            async move { core.masters.list_attributes_page(&directory, names).await }
+        })
     }
     /// Makes a file, directory, symbolic link, FIFO, socket or device.
     #[deprecated(note = "use `Gfs::make`")]
@@ -289,29 +293,41 @@ impl Client {
     /// by page. `/` lists everything.
     #[deprecated(note = "use `Gfs::trash`")]
     pub fn trash(&self, path: &str) -> BoxStream<'static, Result<Trashed>> {
-        self.core.list_trash(path)
+        self.deleted_in_group(path, self.core.options.max_staleness).map_ok(|deleted| deleted.trashed).boxed()
+    }
+    fn deleted_in_group(&self, path: &str, max_staleness: Duration) -> BoxStream<'static, Result<Deleted>> {
+        self.core.stream_pages(parse_path(path), None, move |core, path, after| async move {
+            let (page, next) = core.masters.trash_page(&path, after, max_staleness).await?;
+            // Guard part_for_whole: the root group answers a client that has the list, and expects it to ask the volumes.
+            if core.known_volumes().iter().any(|volume| volume.path.is_within(&path)) {
+                return Err(Error::HasVolumes {});
+            }
+            Ok((page, next.map(Some)))
+        })
     }
     /// The entry that was deleted last at exactly this path, if it can still be restored. Reads the whole
     /// trash from the leader, because the caller will act on the result and needs the newest state.
     #[deprecated(note = "use `Gfs::trash(..).newest()`")]
     pub async fn last_trashed(&self, path: &str) -> Result<Option<Trashed>> {
-        self.core.last_trashed(path).await
+        // From the leader, because the caller will act on the result and needs the newest state.
+        Ok(newest_at(self.deleted_in_group(path, Duration::ZERO), path).await?.map(|last| last.trashed))
     }
     /// What was deleted last from each path below a directory, ordered by path. Like [`Client::last_trashed`], this
     /// reads the whole trash from the leader.
     #[deprecated(note = "use `Gfs::trash(..).newest_below(..)`")]
     pub async fn last_trashed_below(&self, directory: &str, paths_max: usize) -> Result<Vec<Trashed>> {
-        self.core.last_trashed_below(directory, paths_max).await
+        newest_below(self.deleted_in_group(directory, Duration::ZERO), directory, paths_max).await
     }
     /// Restores the entry that was deleted last at this path.
     #[deprecated(note = "use `Gfs::restore`")]
     pub async fn undelete(&self, path: &str) -> Result<Entry> {
-        self.core.masters.undelete_entry(self.core.last_trashed_id(path).await?, path).await
+        let last = self.last_trashed(path).await?.ok_or_else(|| not_in_trash(path))?;
+        self.undelete_entry(last.entry.id, path).await
     }
     /// Restores a deleted file or directory, with everything in it, to a path that does not exist.
     #[deprecated(note = "use `Gfs::restore(..).id(..)`")]
     pub async fn undelete_entry(&self, id: EntryId, target: &str) -> Result<Entry> {
-        self.core.masters.undelete_entry(id, target).await
+        self.core.masters.put_back(id, target, PutBack::Plain).await
     }
     /// Deletes an entry from the trash. The entry can't be restored any more, and its space is freed soon.
     #[deprecated(note = "use `Gfs::remove_from_trash`")]

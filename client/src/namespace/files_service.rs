@@ -1,16 +1,13 @@
 //! The calls of the service `Files`: look up, list, make, link, remove, move and change entries.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream::BoxStream;
 use gfs_transport::leader::Master;
 use gfs_types::id::EntryId;
 use gfs_types::versions::VersionId;
 use gfs_types::{Error, Result, pb};
 
 use crate::state::call_batching::Grouped;
-use crate::state::core::Core;
 use crate::state::master_group::MasterGroup;
 use crate::state::master_group::capabilities::Capability;
 use crate::state::rpc::{change_rpc, rpc};
@@ -338,19 +335,5 @@ impl MasterGroup {
             Grouped::Alone(_turn) => self.change_via_files_service(self.timeout(), call).await?,
         };
         changes.check_coding_is_kept(self.attributes_from_reply(reply)?)
-    }
-}
-
-impl Core {
-    /// Some of the entries of a directory with their attributes, sorted by name and fetched page by page.
-    pub(crate) fn list_attributes(
-        self: &Arc<Self>,
-        directory: impl Into<At>,
-        names: Names,
-    ) -> BoxStream<'static, Result<Attributes>> {
-        self.stream_pages(Ok(directory.into()), names.after.clone(), move |core, directory, after| {
-            let names = Names { after, ..names.clone() };
-            async move { core.masters.list_attributes_page(&directory, names).await }
-        })
     }
 }

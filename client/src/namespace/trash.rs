@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
@@ -11,7 +10,6 @@ use gfs_types::path::FilePath;
 use gfs_types::time::UnixMs;
 use gfs_types::{Error, Result, pb};
 
-use crate::state::core::Core;
 use crate::state::master_group::MasterGroup;
 use crate::state::rpc::{change_rpc, rpc};
 use crate::values::address::parse_path;
@@ -115,9 +113,6 @@ impl MasterGroup {
     }
 
     /// Restores a deleted file or directory, with everything in it, to a path that does not exist.
-    pub(crate) async fn undelete_entry(&self, id: EntryId, target: &str) -> Result<Entry> {
-        self.put_back(id, target, PutBack::Plain).await
-    }
 
     #[gfs_transport::boxed]
     pub(crate) async fn put_back(&self, id: EntryId, target: &str, how: PutBack) -> Result<Entry> {
@@ -130,48 +125,6 @@ impl MasterGroup {
             as_old_version: how == PutBack::AsOldVersion,
         };
         self.change_and_get_entry(change_rpc!(undelete(request))).await
-    }
-}
-
-impl Core {
-    /// Deleted entries at `path` or below it that can still be restored, ordered by expiry and fetched page
-    /// by page. `/` lists everything.
-    pub(crate) fn list_trash(self: &Arc<Self>, path: &str) -> BoxStream<'static, Result<Trashed>> {
-        self.deleted_in_group(path, self.options.max_staleness).map_ok(|deleted| deleted.trashed).boxed()
-    }
-
-    fn deleted_in_group(
-        self: &Arc<Self>,
-        path: &str,
-        max_staleness: Duration,
-    ) -> BoxStream<'static, Result<Deleted>> {
-        self.stream_pages(parse_path(path), None, move |core, path, after| async move {
-            let (page, next) = core.masters.trash_page(&path, after, max_staleness).await?;
-            // Guard part_for_whole: the root group answers a client that has the list, and expects it to ask the volumes.
-            if core.known_volumes().iter().any(|volume| volume.path.is_within(&path)) {
-                return Err(Error::HasVolumes {});
-            }
-            Ok((page, next.map(Some)))
-        })
-    }
-
-    /// The entry that was deleted last at exactly this path, if it can still be restored. Reads the whole
-    /// trash from the leader, because the caller will act on the result and needs the newest state.
-    pub(crate) async fn last_trashed(self: &Arc<Self>, path: &str) -> Result<Option<Trashed>> {
-        Ok(newest_at(self.deleted_in_group(path, Duration::ZERO), path).await?.map(|last| last.trashed))
-    }
-
-    pub(crate) async fn last_trashed_id(self: &Arc<Self>, path: &str) -> Result<EntryId> {
-        Ok(self.last_trashed(path).await?.ok_or_else(|| not_in_trash(path))?.entry.id)
-    }
-
-    /// The newest deleted entry of each path below a directory, sorted by path. Reads the whole trash from the leader.
-    pub(crate) async fn last_trashed_below(
-        self: &Arc<Self>,
-        directory: &str,
-        paths_max: usize,
-    ) -> Result<Vec<Trashed>> {
-        newest_below(self.deleted_in_group(directory, Duration::ZERO), directory, paths_max).await
     }
 }
 

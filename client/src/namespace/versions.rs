@@ -135,7 +135,6 @@ impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn release_orphans_even_locked(&self) -> Result<()> {
         let call = change_rpc!(versions.release_orphans(pb::ReleaseOrphansRequest::default()));
-        self.observe_rev(self.change_upgraded(self.timeout(), call).await?.rev);
-        Ok(())
+        self.change_upgraded_and_observe(call).await
     }
 }

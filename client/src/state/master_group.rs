@@ -6,7 +6,7 @@ pub(crate) mod capabilities;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::{FutureExt, TryFutureExt};
 use gfs_transport::leader::{Master, MasterChannel};
 use gfs_transport::retry::Backoff;
 use gfs_transport::trace::SpanStore;
@@ -137,6 +137,14 @@ impl MasterGroup {
     ) -> impl Future<Output = Result<T>> {
         self.sessions
             .change_once(timeout, move |master, id| call(master, id).map(unimplemented_to_not_upgraded))
+    }
+
+    /// Like [`Self::change_and_observe`], for a change that older masters don't know.
+    pub(crate) fn change_upgraded_and_observe<F: Answer<pb::RevReply>>(
+        &self,
+        call: impl Fn(Master, pb::RequestId) -> F + Send + Sync,
+    ) -> impl Future<Output = Result<()>> {
+        self.change_upgraded(self.timeout, call).map_ok(|reply| self.observe_rev(reply.rev))
     }
 
     /// Makes a change exactly once, and notes its log index.

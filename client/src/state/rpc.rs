@@ -19,6 +19,21 @@ macro_rules! change_rpc {
     };
 }
 
+/// Methods of `MasterGroup` that only send one request, with the method that is named first, and return its reply or one
+/// field of it.
+macro_rules! requests {
+    ($ask:ident: $(
+        $name:ident($($argument:ident: $type:ty),*) -> $output:ty =
+            $service:ident.$method:ident($request:expr) $(.$field:ident)?;
+    )*) => {$(
+        #[gfs_transport::boxed]
+        pub(crate) async fn $name(&self, $($argument: $type),*) -> Result<$output> {
+            let request = $request;
+            self.$ask(rpc!($service.$method(request))).await $(.map(|reply| reply.$field))?
+        }
+    )*};
+}
+
 macro_rules! send {
     ($master:ident, $service:ident.$method:ident, $request:expr) => {{
         let (master, request): (gfs_transport::leader::Master, _) = ($master, $request);
@@ -30,4 +45,4 @@ macro_rules! send {
     }};
 }
 
-pub(crate) use {change_rpc, rpc, send};
+pub(crate) use {change_rpc, requests, rpc, send};

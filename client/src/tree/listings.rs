@@ -20,7 +20,7 @@ const TOP_TIMEOUT: Duration = Duration::from_secs(1);
 const LISTED_VALUE_BYTES_MAX: usize = 1024;
 
 impl Core {
-    /// As [`Core::list_attributes`], in any group.
+    /// Some of the entries of a directory in any group, sorted by name and fetched page by page.
     pub(crate) fn list_in_tree(
         self: &Arc<Self>,
         directory: At,

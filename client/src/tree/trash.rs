@@ -74,12 +74,9 @@ impl Core {
         while let Some(path) = all.get(next).filter(|_| next < REAL_PATHS_MAX) {
             let ask = |core: Arc<Self>, at: At| async move {
                 let path = parse_path(&at.to_string())?.to_string();
-                core.masters
-                    .ask_for_trash(
-                        pb::ListTrashRequest { path, limit: 1, only_real_paths: true, ..Default::default() },
-                        max_staleness,
-                    )
-                    .await
+                let request =
+                    pb::ListTrashRequest { path, limit: 1, only_real_paths: true, ..Default::default() };
+                core.masters.ask_for_trash(request, max_staleness).await
             };
             let at = At::from(path);
             let reply = self.with_volume_list(|| self.route(&at, Effect::Reads, ask)).await?;

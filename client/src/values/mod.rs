@@ -8,6 +8,7 @@ pub(crate) mod changes;
 pub(crate) mod client_options;
 pub(crate) mod coding;
 pub(crate) mod data_shards;
+pub(crate) mod durations;
 pub(crate) mod entry;
 pub(crate) mod read_counts;
 pub(crate) mod unfinished_names;

@@ -5,6 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use gfs_types::pb;
 use gfs_types::versions::RetentionMode;
 
+use crate::values::durations::to_ms;
+
 /// The latest date of a retention: the end of the year 9999.
 const UNTIL_MAX_MS: u64 = 253_402_300_799_000;
 
@@ -98,8 +100,4 @@ impl ObjectLock {
             longest_ms: self.longest.map(to_ms),
         }
     }
-}
-
-fn to_ms(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

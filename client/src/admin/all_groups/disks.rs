@@ -9,6 +9,7 @@ use gfs_types::{Error, Result, pb};
 
 use super::{SHORT_TIMEOUT, Scope, VolumeAnswer};
 use crate::state::core::Core;
+use crate::state::rpc::rpc;
 
 impl Scope {
     #[gfs_transport::boxed]
@@ -26,9 +27,7 @@ impl Scope {
 
     #[gfs_transport::boxed]
     pub(crate) async fn drain_disk(&self, server: ServerId, directory: &str) -> Result<()> {
-        let drain = |core: Arc<Core>| async move {
-            core.masters.order_disks(server, directory, DiskAction::Drain).await
-        };
+        let drain = |core| order_disks(core, server, directory, DiskAction::Drain);
         let all = &Self::all(&self.root);
         let check_and_drain = |root| async move {
             // A volume only checks whether its own chunks can move. A silent one must not keep a bad disk in use.
@@ -46,17 +45,24 @@ impl Scope {
     }
 
     pub(crate) async fn undrain_disk(&self, server: ServerId, directory: &str) -> Result<()> {
-        let undrain = |core: Arc<Core>| async move {
-            core.masters.order_disks(server, directory, DiskAction::Undrain).await
-        };
-        self.ask_root(undrain).await.map(drop)
+        self.ask_root(|core| order_disks(core, server, directory, DiskAction::Undrain)).await.map(drop)
     }
 
     pub(crate) async fn scrub_disks(&self, server: ServerId, directory: Option<&str>) -> Result<Vec<String>> {
-        let directory = directory.unwrap_or_default();
-        self.ask_root(
-            |core| async move { core.masters.order_disks(server, directory, DiskAction::Scrub).await },
-        )
-        .await
+        self.ask_root(|core| order_disks(core, server, directory.unwrap_or_default(), DiskAction::Scrub))
+            .await
     }
+}
+
+/// Returns the directories of the disks that have taken the order. Repeating it does no harm.
+#[gfs_transport::boxed]
+async fn order_disks(
+    core: Arc<Core>,
+    server: ServerId,
+    disk: &str,
+    action: DiskAction,
+) -> Result<Vec<String>> {
+    let request =
+        pb::OrderDisksRequest { server: server.raw(), directory: disk.into(), action: action.into() };
+    Ok(core.masters.ask_upgraded_leader(rpc!(servers.order_disks(request))).await?.directories)
 }

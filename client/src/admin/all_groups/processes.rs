@@ -11,6 +11,7 @@ use gfs_types::{Result, pb};
 use super::{SHORT_TIMEOUT, Scope, Selection};
 use crate::admin::diagnosis::{ServerProcess, list_processes};
 use crate::admin::traces::TrailNotes;
+use crate::values::durations::to_ms;
 
 impl Scope {
     #[gfs_transport::boxed]
@@ -51,7 +52,7 @@ impl Scope {
     }
 
     pub(crate) async fn slow_calls(&self, age: Duration) -> Result<TrailNotes> {
-        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX).max(1);
+        let age_ms = to_ms(age).max(1);
         self.collect_notes(pb::CallsRequest { age_ms, ..Default::default() }).await
     }
 

@@ -19,21 +19,13 @@ pub struct WebhookQueues(pub Gfs);
 impl WebhookQueues {
     /// Begins to keep the events below a directory for a webhook.
     pub async fn open(&self, directory: EntryId, webhook: &str) -> Result<()> {
-        self.set(pb::SetEventQueueRequest {
-            directory: directory.raw(),
-            webhook: webhook.into(),
-            is_open: true,
-        })
-        .await
+        let (directory, webhook) = (directory.raw(), webhook.into());
+        self.set(pb::SetEventQueueRequest { directory, webhook, is_open: true }).await
     }
     /// Drops them.
     pub async fn close(&self, directory: EntryId, webhook: &str) -> Result<()> {
-        self.set(pb::SetEventQueueRequest {
-            directory: directory.raw(),
-            webhook: webhook.into(),
-            is_open: false,
-        })
-        .await
+        let (directory, webhook) = (directory.raw(), webhook.into());
+        self.set(pb::SetEventQueueRequest { directory, webhook, is_open: false }).await
     }
     async fn set(&self, request: pb::SetEventQueueRequest) -> Result<()> {
         let (at, request) = (At::from(EntryId::from_raw(request.directory)), &request);

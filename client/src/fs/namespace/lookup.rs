@@ -1,8 +1,11 @@
 //! Looks up an entry: its attributes, whether it exists, and what is below it.
 
 use crate::fs::{ErrorKind, Gfs, Result, Usage, Volume, run_read};
+use crate::state::core::Core;
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
+
+use std::sync::Arc;
 
 impl Gfs {
     /// The attributes of a file, directory or link: length, times, mode, owner and more. A symbolic link is followed;
@@ -20,11 +23,9 @@ impl Gfs {
     /// [`NotFound`](ErrorKind::NotFound).
     pub async fn attributes_with_extended(&self, at: impl Into<At>, names: &[&str]) -> Result<Attributes> {
         let at = at.into();
-        self.read_in_group(
-            &at,
-            |core, at| async move { core.masters.attributes_with_extended(at, names).await },
-        )
-        .await
+        let look =
+            |core: Arc<Core>, at| async move { core.masters.attributes_with_extended(at, names).await };
+        self.read_in_group(&at, look).await
     }
     /// Whether anything has this name. A symbolic link exists also if it leads nowhere.
     ///

@@ -31,12 +31,8 @@ impl LookUpVersion {
     }
     async fn run(self) -> Result<FileVersion> {
         let request = &self.request;
-        self.fs
-            .read_in_group(
-                &self.at,
-                |core, at| async move { core.masters.look_up_version(at, request).await },
-            )
-            .await
+        let look = |core: Arc<Core>, at| async move { core.masters.look_up_version(at, request).await };
+        self.fs.read_in_group(&self.at, look).await
     }
 }
 impl_into_future!(LookUpVersion -> FileVersion);
@@ -163,10 +159,7 @@ impl RemoveVersion {
         let remove = |core: Arc<Core>, at: At| async move {
             let request =
                 pb::RemoveVersionRequest { at: Some(at.to_request_address(false)?), ..request.clone() };
-            let reply =
-                core.masters.change_upgraded(core.timeout(), change_rpc!(versions.remove(request))).await?;
-            core.masters.observe_rev(reply.rev);
-            Ok(())
+            core.masters.change_upgraded_and_observe(change_rpc!(versions.remove(request))).await
         };
         self.fs.change_in_group(&self.at, remove).await
     }

@@ -1,12 +1,10 @@
 //! Private directories, and what each user may read.
 
-use gfs_transport::leader::Master;
 use gfs_types::access::{PRIVATE_ATTRIBUTE, PRIVATE_ON};
 use gfs_types::pb;
 
 use crate::fs::{At, Gfs, Result, User};
-use crate::state::master_group::unimplemented_to_not_upgraded;
-use crate::state::rpc::rpc;
+use crate::state::rpc::{change_rpc, rpc};
 
 /// What the masters let a user do with a file or directory, as long as the user's token is valid.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,12 +29,9 @@ impl Gfs {
     /// `Unsupported` below cluster version 22.
     pub async fn set_private(&self, at: impl Into<At>, is_private: bool) -> Result<()> {
         self.change_in_group(&at.into(), |core, at| async move {
-            let at = &at.to_request_address(true)?;
-            let set = |master: Master, id| async move {
-                let request = pb::SetPrivateRequest { request: Some(id), at: Some(at.clone()), is_private };
-                unimplemented_to_not_upgraded(master.sharing().set_private(request).await)
-            };
-            core.masters.change_and_observe(core.timeout(), set).await
+            let request =
+                pb::SetPrivateRequest { request: None, at: Some(at.to_request_address(true)?), is_private };
+            core.masters.change_upgraded_and_observe(change_rpc!(sharing.set_private(request))).await
         })
         .await
     }
