@@ -22,6 +22,7 @@
 // The layers, from the bottom up; the public calls are in `fs`. The heading of each says which others it may use.
 mod values;
 
+#[macro_use]
 mod state;
 
 mod chunk;

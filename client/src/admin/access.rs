@@ -12,7 +12,6 @@ use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::{requests, rpc};
 use crate::tree::route::Effect;
 use crate::values::address::{At, parse_path};
 
@@ -305,6 +304,10 @@ impl MasterGroup {
             access.disable_user(pb::DisableUserRequest { name: name.to_owned(), is_disabled: true });
         enable_user(name: &str) -> () =
             access.disable_user(pb::DisableUserRequest { name: name.to_owned(), is_disabled: false });
+        renew_user(name: &str, expires: Option<SystemTime>) -> () = access.renew_user(pb::RenewUserRequest {
+            name: name.to_owned(),
+            expires_ms: expires.map(|date| to_unix_ms(date).raw()),
+        });
         remove_user(name: &str) -> () = access.remove_user(pb::RemoveUserRequest { name: name.to_owned() });
         revoke_server(server: ServerId) -> () =
             access.revoke(pb::RevokeServerRequest { server: server.raw() });
@@ -425,13 +428,6 @@ impl MasterGroup {
     }
 
     #[gfs_transport::boxed]
-    pub(crate) async fn renew_user(&self, name: &str, expires: Option<SystemTime>) -> Result<()> {
-        let expires_ms = expires.map(|date| to_unix_ms(date).raw());
-        let request = pb::RenewUserRequest { name: name.to_owned(), expires_ms };
-        self.change_setting(rpc!(access.renew_user(request))).await
-    }
-
-    #[gfs_transport::boxed]
     pub(crate) async fn list_users(&self) -> Result<Vec<User>> {
         let mut users: Vec<User> = Vec::new();
         loop {
@@ -466,14 +462,9 @@ impl MasterGroup {
 }
 
 impl Core {
-    pub(crate) async fn add_user(self: &Arc<Self>, user: &User) -> Result<Token> {
-        let token = self.masters.put_user(request_with(Box::pin(self.record_of(user)).await?)).await?;
-        self.masters.disable_if_wanted(user).await.map(|()| token)
-    }
-
-    pub(crate) async fn replace_user(self: &Arc<Self>, user: &User) -> Result<Token> {
+    pub(crate) async fn store_user(self: &Arc<Self>, user: &User, replace: bool) -> Result<Token> {
         let request = request_with(Box::pin(self.record_of(user)).await?);
-        let token = self.masters.put_user(pb::PutUserRequest { replace: true, ..request }).await?;
+        let token = self.masters.put_user(pb::PutUserRequest { replace, ..request }).await?;
         self.masters.disable_if_wanted(user).await.map(|()| token)
     }
 

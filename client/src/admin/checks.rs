@@ -5,7 +5,6 @@ use std::time::Duration;
 use gfs_types::{Result, pb};
 
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::{requests, rpc};
 use crate::values::durations::to_ms;
 
 /// How often the leader is asked how far a comparison is.

@@ -5,7 +5,6 @@ use gfs_types::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 use gfs_types::{Error, Result, pb};
 
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::{change_rpc, rpc};
 
 /// Number of chunks on one page. Most files have fewer.
 const PAGE_CHUNKS: u32 = 1024;

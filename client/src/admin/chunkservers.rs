@@ -7,7 +7,6 @@ use gfs_types::id::{EntryId, ServerId};
 use gfs_types::{Error, Result, pb};
 
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::{requests, rpc};
 use crate::state::session::Answer;
 use crate::values::durations::to_ms;
 

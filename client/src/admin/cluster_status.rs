@@ -13,7 +13,6 @@ use tonic::{Code, Response, Status};
 
 use crate::admin::chunkservers::Drain;
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::rpc;
 use crate::state::session::Answer;
 use crate::values::entry::Server;
 
@@ -378,8 +377,7 @@ impl MasterGroup {
     #[gfs_transport::boxed]
     pub(crate) async fn forget_server(&self, server: ServerId, give_up: bool) -> Result<()> {
         let request = pb::ForgetServerRequest { server: server.raw(), give_up };
-        let reply = self.ask_leader(self.timeout(), rpc!(forget_server(request))).await?;
-        self.observe_rev(reply.rev);
+        self.observe_rev(self.ask_leader(self.timeout(), rpc!(forget_server(request))).await?.rev);
         Ok(())
     }
 }

@@ -12,7 +12,6 @@ use gfs_types::volume::Volume;
 use gfs_types::{Error, Result, Retry, pb};
 
 use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
-use crate::state::rpc::rpc;
 use crate::values::durations::to_ms;
 
 /// How many masters are tried as the relay of one question.
@@ -84,10 +83,9 @@ pub(super) async fn list_processes(masters: &MasterChannel) -> Result<Vec<Server
 }
 
 impl MasterGroup {
-    #[gfs_transport::boxed]
-    pub(crate) async fn explain(&self, file: EntryId, first: u32) -> Result<pb::Explanation> {
-        let request = pb::ExplainRequest { file: file.raw(), first };
-        self.ask_upgraded_leader(rpc!(diagnosis.explain(request))).await
+    requests! { ask_upgraded_leader:
+        explain(file: EntryId, first: u32) -> pb::Explanation =
+            diagnosis.explain(pb::ExplainRequest { file: file.raw(), first });
     }
 
     #[gfs_transport::boxed]

@@ -12,7 +12,6 @@ use tonic::Streaming;
 
 use crate::state::core::Core;
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::{requests, rpc};
 
 /// A stream with a backup of the metadata: the bytes of a file that `gfs restore` reads.
 #[derive(Debug)]

@@ -5,7 +5,6 @@ use gfs_types::id::{ChunkHandle, ServerId};
 use gfs_types::{Result, pb};
 
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::{change_rpc, rpc};
 
 /// A chunk that chunkservers hold but the masters don't know.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -6,7 +6,6 @@ use gfs_types::overview::{ClusterOverview, FindingChange, TrafficCurve};
 use gfs_types::{Error, Result, Retry, pb};
 
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::{requests, rpc};
 use crate::values::durations::to_ms;
 
 /// If no leader answers for this long, the overview says so. An election takes far less.

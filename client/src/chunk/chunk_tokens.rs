@@ -7,7 +7,6 @@ use gfs_types::{Result, pb};
 use crate::state::core::Core;
 use crate::state::file_state::FileState;
 use crate::state::location_cache::ListedChunk;
-use crate::state::rpc::rpc;
 use crate::values::entry::{Chunk, ReadDetails};
 
 impl Core {

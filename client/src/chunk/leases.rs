@@ -12,7 +12,6 @@ use gfs_types::{Error, Result, Retry, pb};
 use crate::state::core::Core;
 use crate::state::file_state::FileState;
 use crate::state::location_cache::{Lease, Location};
-use crate::state::rpc::rpc;
 use crate::state::session::acquire_within;
 use crate::values::entry::{Chunk, Entry, ReadDetails, Server};
 
@@ -254,22 +253,17 @@ impl Core {
         timeout: Duration,
     ) -> Result<Option<Arc<Lease>>> {
         let id = file.id.raw();
-        let (reply, asked_at) = self
-            .masters
-            .sessions
-            .change_once(timeout, |mut master, request| {
-                let message = pb::AddChunkRequest {
-                    request: Some(request),
-                    file: id,
-                    expected_count: count,
-                    last_index: last.raw(),
-                };
-                let asked_at = self.now();
-                async move {
-                    master.add_chunk(message).await.map(|response| response.map(|reply| (reply, asked_at)))
-                }
-            })
-            .await?;
+        let add = |mut master: Master, request| {
+            let message = pb::AddChunkRequest {
+                request: Some(request),
+                file: id,
+                expected_count: count,
+                last_index: last.raw(),
+            };
+            let asked_at = self.now();
+            async move { master.add_chunk(message).await.map(|response| response.map(|reply| (reply, asked_at))) }
+        };
+        let (reply, asked_at) = self.masters.sessions.change_once(timeout, add).await?;
         self.masters.observe_rev(reply.rev);
         if reply.index < count {
             return Err(Error::internal("a master added a chunk in the middle of a file"));

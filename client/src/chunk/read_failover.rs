@@ -17,7 +17,6 @@ use crate::chunk::leases::CUTS_MAX;
 use crate::state::core::Core;
 use crate::state::file_state::{FileEnd, FileState};
 use crate::state::location_cache::Location;
-use crate::state::rpc::rpc;
 use crate::values::entry::Server;
 
 /// How long a read waits for one replica before it tries the next one. If a replica was too slow, this time

@@ -12,7 +12,6 @@ use tokio::sync::mpsc;
 use crate::chunk::leases::LOCATE_COUNT;
 use crate::state::core::Core;
 use crate::state::location_cache::{Lease, Location, Renewable, Renewal};
-use crate::state::rpc::rpc;
 use crate::values::entry::{Chunk, ReadDetails};
 
 /// Time from a use to the renewal. Meanwhile the primary reports the use of its lease, and the leader extends it.

@@ -329,9 +329,8 @@ impl Net for Login {
 
 async fn identify(core: &Core, saved: &Token) -> Result<pb::IdentifyReply> {
     let saved_authorities = saved.authorities.iter().map(Fingerprint::to_bytes).collect();
-    core.masters
-        .identify(pb::IdentifyRequest { saved_authorities, period_ms: IDENTIFY_PERIOD.as_secs() * 1000 })
-        .await
+    let request = pb::IdentifyRequest { saved_authorities, period_ms: IDENTIFY_PERIOD.as_secs() * 1000 };
+    core.masters.identify(request).await
 }
 
 async fn save(file: Option<&Path>, new: &Token) -> Result<(), String> {

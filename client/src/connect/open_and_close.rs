@@ -181,8 +181,9 @@ fn start(
 impl Core {
     /// Tells the masters the last spans. Closes the sessions of all groups. The next call opens a new one.
     pub(crate) async fn close(self: &Arc<Self>) {
-        let cores = self.used_cores();
-        tokio::join!(join_all(cores.iter().map(|core| core.close_session())), self.tell(None));
+        let volumes = self.volume_cores.all();
+        let closed = std::iter::once(self).chain(&volumes).map(|core| core.close_session());
+        tokio::join!(join_all(closed), self.tell(None));
     }
 
     /// Closes the session, unless a file is held or locked, or a call is in progress.

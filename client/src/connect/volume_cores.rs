@@ -53,11 +53,6 @@ impl Core {
             core
         }))
     }
-
-    /// This `Core`, and those of the volumes that it has used.
-    pub(crate) fn used_cores(self: &Arc<Self>) -> Vec<Arc<Self>> {
-        std::iter::once(self.clone()).chain(self.volume_cores.all()).collect()
-    }
 }
 
 /// Tells a volume's `Core` new addresses of its masters. Ends with the `Core`, or when the volume is removed.

@@ -13,7 +13,6 @@ use gfs_types::{Error, Result, pb};
 use crate::namespace::search::Search;
 use crate::state::core::Core;
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::rpc;
 use crate::values::address::At;
 use crate::values::attributes::Kind;
 use crate::values::coding::Coding;

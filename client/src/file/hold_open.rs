@@ -11,7 +11,6 @@ use tokio::sync::watch;
 
 use crate::file::open_file::OpenFile;
 use crate::state::core::Core;
-use crate::state::rpc::change_rpc;
 use crate::state::session::acquire_within;
 
 /// Maximum attempts to hold a file. An attempt is repeated if the client's session changed during it.
@@ -94,8 +93,8 @@ async fn request_hold(core: &Core, id: EntryId) -> Result<()> {
             let request = pb::HoldRequest { request: Some(request), file: id.raw() };
             async move { master.files().hold(request).await }
         };
-        core.masters
-            .attributes_from_reply(core.masters.change_via_files_service(core.timeout(), call).await?)?;
+        let reply = core.masters.change_via_files_service(core.timeout(), call).await?;
+        core.masters.attributes_from_reply(reply)?;
         if core.masters.sessions.is_current(session.into_inner()) {
             return Ok(());
         }

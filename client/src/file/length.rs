@@ -11,8 +11,7 @@ use crate::chunk::read_failover::{AcknowledgedBytes, Piece, PieceReply, read_pie
 use crate::file::open_file::OpenFile;
 use crate::state::core::Core;
 use crate::state::file_state::{FileEnd, FileState, WrittenChunk};
-use crate::state::master_group::capabilities::Capability;
-use crate::state::rpc::change_rpc;
+use crate::state::master_group::Capability;
 use crate::values::attributes::Attributes;
 
 /// How long a writer waits for the masters to store the file's length. If they don't answer, they learn the
@@ -248,8 +247,7 @@ impl OpenFile {
         };
         let call = change_rpc!(files.settle(request));
         let timeout = timeout.min(self.core.timeout());
-        self.core
-            .masters
-            .attributes_from_reply(self.core.masters.change_via_files_service(timeout, call).await?)
+        let reply = self.core.masters.change_via_files_service(timeout, call).await?;
+        self.core.masters.attributes_from_reply(reply)
     }
 }

@@ -5,7 +5,6 @@ use gfs_types::frame::Payload;
 use gfs_types::{Result, pb};
 
 use crate::file::open_file::OpenFile;
-use crate::state::rpc::change_rpc;
 use crate::values::attributes::Attributes;
 
 impl OpenFile {

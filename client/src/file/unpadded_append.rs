@@ -22,7 +22,6 @@ use crate::file::read::UNIT_BYTES;
 use crate::file::record_append::AppendOutcome;
 use crate::file::write::sync_chunk;
 use crate::state::file_state::FileEnd;
-use crate::state::rpc::change_rpc;
 use crate::state::session::DataRequestIdGuard;
 
 /// How many times one append may start again because other clients have moved on to the next chunk, or have

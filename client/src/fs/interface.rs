@@ -107,11 +107,8 @@ impl Door {
     /// The spans of the slowest and the failed requests within this time.
     pub fn worst(&self, age: Duration) -> Vec<TrailNote> {
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        self.0
-            .core()
-            .masters
-            .span_store
-            .find(&pb::CallsRequest { age_ms, ..Default::default() }, &self.name())
+        let request = pb::CallsRequest { age_ms, ..Default::default() };
+        self.0.core().masters.span_store.find(&request, &self.name())
     }
 
     /// Sends the last report. Waits at most a second for the masters.

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use gfs_types::{Result, pb};
 
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::{change_rpc, rpc};
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
 

@@ -8,9 +8,7 @@ use gfs_types::versions::VersionId;
 use gfs_types::{Error, Result, pb};
 
 use crate::state::call_batching::Grouped;
-use crate::state::master_group::MasterGroup;
-use crate::state::master_group::capabilities::Capability;
-use crate::state::rpc::{change_rpc, rpc};
+use crate::state::master_group::{Capability, MasterGroup};
 use crate::state::session::Answer;
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, LookupReply};

@@ -13,7 +13,6 @@ use gfs_types::{Error, Result, pb};
 
 use crate::state::lock_watch::LockWatch;
 use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
-use crate::state::rpc::rpc;
 use crate::state::session::{CLOSE_TIMEOUT, Sessions};
 
 /// How long one round of watching tries to reach a leader, and the pause after a failure.

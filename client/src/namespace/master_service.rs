@@ -8,7 +8,6 @@ use gfs_types::path::FilePath;
 use gfs_types::{Error, Result, pb};
 
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::{change_rpc, rpc};
 use crate::state::session::Answer;
 use crate::values::address::parse_path;
 use crate::values::entry::Entry;

@@ -9,7 +9,6 @@ use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::rpc;
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, Kind, to_ns};
 

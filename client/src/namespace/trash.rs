@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
-use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use futures::stream::{BoxStream, TryStreamExt};
 use gfs_types::id::EntryId;
 use gfs_types::path::FilePath;
 use gfs_types::time::UnixMs;
 use gfs_types::{Error, Result, pb};
 
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::{change_rpc, rpc};
 use crate::values::address::parse_path;
 use crate::values::entry::Entry;
 

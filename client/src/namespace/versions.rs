@@ -7,7 +7,6 @@ use gfs_types::versions::VersionId;
 use gfs_types::{Error, Result, pb};
 
 use crate::state::master_group::MasterGroup;
-use crate::state::rpc::{change_rpc, rpc};
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, from_ns};
 

@@ -1,7 +1,7 @@
 //! The connection to one group of masters. The layers above add the requests that need nothing else.
 
 mod batchers;
-pub(crate) mod capabilities;
+mod capabilities;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use gfs_types::{Error, Result, pb};
 use tonic::{Code, Response, Status};
 
 use self::batchers::Batchers;
+pub(crate) use self::capabilities::Capability;
 use self::capabilities::MasterCapabilities;
 use crate::state::lock_watch::LockWatch;
 use crate::state::session::{Answer, Sessions};

@@ -17,7 +17,8 @@ pub(crate) mod master_group;
 pub(crate) mod recent_answer;
 pub(crate) mod replica_choice;
 pub(crate) mod reporter;
-pub(crate) mod rpc;
+#[macro_use]
+mod rpc;
 pub(crate) mod session;
 pub(crate) mod small_files;
 pub(crate) mod spare_drafts;

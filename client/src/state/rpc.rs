@@ -4,7 +4,7 @@
 /// uses the service `Master`.
 macro_rules! rpc {
     ($($name:ident).+($request:expr)) => {
-        |master| $crate::state::rpc::send!(master, $($name).+, $request.clone())
+        |master| send!(master, $($name).+, $request.clone())
     };
 }
 
@@ -14,7 +14,7 @@ macro_rules! change_rpc {
         |master, id| {
             let mut request = $request.clone();
             request.request = Some(id);
-            $crate::state::rpc::send!(master, $($name).+, request)
+            send!(master, $($name).+, request)
         }
     };
 }
@@ -44,5 +44,3 @@ macro_rules! send {
         async move { master.$method(request).await }
     }};
 }
-
-pub(crate) use {change_rpc, requests, rpc, send};

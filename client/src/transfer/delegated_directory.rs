@@ -1,10 +1,9 @@
 //! Directory delegations: as long as a directory is delegated to a client, no other client can add names there. So the
 //! client can make a file before the masters know it (docs/develop/protocol.md, Directory delegations).
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use gfs_transport::leader::Master;
@@ -12,19 +11,17 @@ use gfs_types::id::EntryId;
 use gfs_types::limits::RESERVED_IDS_MAX;
 use gfs_types::path::Name;
 use gfs_types::time::VALIDITY;
-use gfs_types::versions::{VersionId, Versioning};
 use gfs_types::{Error, Result, pb};
 use tokio::sync::watch;
 
 use crate::file::open_file::OpenFile;
 use crate::state::core::Core;
 use crate::state::delegations::{DelegationState, Granted};
-use crate::state::master_group::capabilities::Capability;
-use crate::state::master_group::old_masters_error;
-use crate::state::rpc::change_rpc;
+use crate::state::master_group::{Capability, old_masters_error};
 use crate::values::address::At;
-use crate::values::attributes::{Attributes, Kind};
+use crate::values::attributes::Attributes;
 use crate::values::changes::{Changes, MoveOptions};
+use crate::values::entry::{Entry, EntryKind};
 
 /// Number of ids for new files that are reserved at once.
 const IDS: u32 = RESERVED_IDS_MAX / 4;
@@ -118,45 +115,19 @@ impl DirectoryDelegation {
             return Ok(None);
         }
         let Some(id) = self.core.delegations.take_reserved_id() else { return Ok(None) };
-        let now = UNIX_EPOCH + Duration::from_millis(self.core.environment.clock.wall().raw());
-        let changes = &changes.0;
-        let entry = Attributes {
+        let (now, name) = (self.core.environment.clock.wall(), name.to_owned());
+        let empty = Attributes::from(Entry {
             id,
-            kind: Kind::File,
-            name: name.to_owned(),
-            parent: Some(self.directory),
-            length: Some(0),
-            settled: true,
+            kind: EntryKind::File,
+            name,
             created: now,
-            current_since: now,
-            coding: None,
-            earlier_paths: Vec::new(),
             modified: now,
-            changed: now,
-            accessed: None,
-            change: 0,
-            mode: changes.mode.unwrap_or(crate::values::attributes::FILE_MODE),
-            owner: changes.owner,
-            group: changes.group,
-            links: 1,
             chunk_count: 0,
-            replication: None,
-            trash: None,
-            target: String::new(),
-            device: None,
-            extended: BTreeMap::new(),
-            has_all_extended: false,
-            first_chunk: None,
-            written: None,
-            is_stub: false,
-            versioning: Versioning::Off,
-            object_lock: None,
-            version_id: VersionId::Null,
-            is_old_version: false,
-            is_immutable: false,
-            retention: None,
-            legal_hold: None,
-        };
+            replication: 0,
+        });
+        let pb::Changes { mode, owner, group, .. } = changes.0;
+        let (mode, parent) = (mode.unwrap_or(empty.mode), Some(self.directory));
+        let entry = Attributes { parent, settled: true, mode, owner, group, ..empty };
         let file = self.core.file_from_attributes(&entry)?;
         Ok(Some((file, entry)))
     }

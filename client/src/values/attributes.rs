@@ -14,7 +14,7 @@ use crate::values::entry::{Chunk, Entry, EntryKind, ReadDetails};
 use crate::values::versions::{ObjectLock, Retention};
 
 /// Mode that is shown for a file if the masters are of an older release, which stores no modes.
-pub(crate) const FILE_MODE: u32 = 0o644;
+const FILE_MODE: u32 = 0o644;
 const DIRECTORY_MODE: u32 = 0o755;
 
 /// The kind of an entry.

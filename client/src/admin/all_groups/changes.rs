@@ -90,11 +90,11 @@ impl Scope {
     }
 
     pub(crate) async fn add_user(&self, user: &User) -> Result<Token> {
-        Ok(self.after_short_wait(self.root.add_user(user).await?).await)
+        Ok(self.after_short_wait(self.root.store_user(user, false).await?).await)
     }
 
     pub(crate) async fn replace_user(&self, user: &User) -> Result<Token> {
-        Ok(self.after_short_wait(self.root.replace_user(user).await?).await)
+        Ok(self.after_short_wait(self.root.store_user(user, true).await?).await)
     }
 
     /// Lets the volumes that answer learn a new token. An error would lose the token, so a silent volume causes none.

@@ -13,7 +13,6 @@ use crate::admin::chunk_checks::ChunkPieces;
 use crate::admin::cluster_status::MisplacedChunk;
 use crate::admin::orphans::Orphan;
 use crate::state::core::Core;
-use crate::state::rpc::rpc;
 use crate::values::address::At;
 
 /// In a survey: all files of the group.

@@ -9,7 +9,6 @@ use gfs_types::{Error, Result, pb};
 
 use super::{SHORT_TIMEOUT, Scope, VolumeAnswer};
 use crate::state::core::Core;
-use crate::state::rpc::rpc;
 
 impl Scope {
     #[gfs_transport::boxed]

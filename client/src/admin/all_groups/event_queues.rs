@@ -7,7 +7,6 @@ use gfs_types::{Result, pb};
 
 use super::{SHORT_TIMEOUT, Scope};
 use crate::state::core::Core;
-use crate::state::rpc::rpc;
 
 impl Scope {
     pub(crate) async fn event_queues(&self) -> Result<Vec<pb::EventQueue>> {

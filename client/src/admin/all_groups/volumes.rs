@@ -6,8 +6,6 @@ use gfs_types::{Error, Result, pb};
 
 use super::{Scope, Selection, with_last_error};
 
-use crate::state::rpc::rpc;
-
 impl Scope {
     /// The scope of the volume with this path, or of the root group alone.
     #[gfs_transport::boxed]

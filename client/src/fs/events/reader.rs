@@ -10,7 +10,6 @@ use gfs_types::pb;
 use super::bookmark::EventBookmark;
 use super::event::Event;
 use crate::fs::{Cause, Error, ErrorKind, Gfs, Result, impl_into_future};
-use crate::state::rpc::rpc;
 use crate::values::address::At;
 
 impl Gfs {

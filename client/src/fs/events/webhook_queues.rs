@@ -6,7 +6,6 @@ use gfs_types::pb;
 use crate::admin::all_groups::Scope;
 use crate::fs::{Gfs, Result, run_read};
 use crate::state::core::Core;
-use crate::state::rpc::rpc;
 use crate::values::address::At;
 
 use std::sync::Arc;

@@ -1,7 +1,5 @@
 //! Which files belong to a log, in which order, and what a new one takes from the one before it.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use gfs_types::Error as Cause;
 
 use super::bookmark::CreationOrder;
@@ -9,6 +7,7 @@ use crate::fs::{ErrorKind, Gfs, Result};
 use crate::values::address::parse_path;
 use crate::values::attributes::Attributes;
 use crate::values::changes::Changes;
+use crate::values::durations::to_epoch_ms;
 
 /// The extended attribute with a file's place in its log: when it was made, in milliseconds. Copies keep it, but not their
 /// time of creation.
@@ -85,13 +84,9 @@ pub(super) fn belongs_to_log(name: &str, log: &str) -> bool {
 fn age_of(entry: &Attributes) -> CreationOrder {
     let stored = entry.extended.get(ORDER).and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());
     CreationOrder {
-        created_ms: stored.unwrap_or_else(|| to_ms(entry.created.min(entry.modified))),
+        created_ms: stored.unwrap_or_else(|| to_epoch_ms(entry.created.min(entry.modified))),
         id: entry.id,
     }
-}
-
-pub(super) fn to_ms(time: SystemTime) -> u64 {
-    u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }
 
 /// What the file that follows this one gets from it.

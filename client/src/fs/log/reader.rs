@@ -12,11 +12,12 @@ use gfs_types::time::Moment;
 
 use super::LOOK_AGAIN;
 use super::bookmark::{Bookmark, CreationOrder, FileProgress};
-use super::files::{LogFile, list_files, to_ms};
+use super::files::{LogFile, list_files};
 use super::poll_file::{LogFileReader, NextRecord, progress_at_end, record_id_at};
 use crate::file::open_file::OpenFile;
 use crate::fs::{Error, ErrorKind, Gfs, Result, run_read};
 use crate::record::Record;
+use crate::values::durations::to_epoch_ms;
 
 use crate::values::attributes::Attributes;
 
@@ -381,7 +382,8 @@ impl Records {
     /// A writer goes on with a rotated file until it looks up the name again. The rotation has set the time of change.
     fn may_grow(&self, entry: &Attributes) -> bool {
         let now_ms = self.fs.core().environment.clock.wall().raw();
-        !entry.settled || u128::from(now_ms.saturating_sub(to_ms(entry.changed))) < 3 * LOOK_AGAIN.as_millis()
+        !entry.settled
+            || u128::from(now_ms.saturating_sub(to_epoch_ms(entry.changed))) < 3 * LOOK_AGAIN.as_millis()
     }
 
     fn may_have_more(&self, entry: &Attributes, part: &FileProgress) -> bool {

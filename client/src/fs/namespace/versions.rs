@@ -7,7 +7,6 @@ use gfs_types::versions::{VersionId, Versioning};
 use crate::fs::{Content, Error, ErrorKind, Gfs, Result, impl_into_future};
 use crate::namespace::versions::{FileVersion, VersionPage};
 use crate::state::core::Core;
-use crate::state::rpc::change_rpc;
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
 use crate::values::versions::{ObjectLock, Retention};

@@ -7,7 +7,6 @@ use gfs_types::access::{Fingerprint, LinkSecret, random_secret};
 use gfs_types::pb;
 
 use crate::fs::{At, Cause, EntryId, Gfs, Result, impl_into_future, run_change, run_read};
-use crate::state::rpc::rpc;
 
 /// A link with which anybody can read one file.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -4,7 +4,6 @@ use gfs_types::access::{PRIVATE_ATTRIBUTE, PRIVATE_ON};
 use gfs_types::pb;
 
 use crate::fs::{At, Gfs, Result, User};
-use crate::state::rpc::{change_rpc, rpc};
 
 /// What the masters let a user do with a file or directory, as long as the user's token is valid.
 #[derive(Clone, PartialEq, Eq, Debug)]

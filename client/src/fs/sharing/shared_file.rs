@@ -14,7 +14,6 @@ use crate::file::open_file::OpenFile;
 use crate::file::read::read_range;
 use crate::fs::{Cause, EntryId, Masters, Result, run_read};
 use crate::state::file_state::FileEnd;
-use crate::state::rpc::rpc;
 use crate::values::client_options::Options;
 
 /// Maximum length of one read.

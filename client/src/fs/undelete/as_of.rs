@@ -9,12 +9,13 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use gfs_types::id::EntryId;
 use gfs_types::versions::is_hidden_name;
 
-use super::deletions::{Deletion, Remains, to_ms};
+use super::deletions::{Deletion, Remains};
 use super::one_path::if_present;
 use super::past::{DirectoryCopy, PRIVATE, Past, PastFile, SEARCH_FOR_ALL, Stray};
 use super::tree::Sources;
 use super::{AT_A_TIME, Undelete, UndeleteOutcome, Undeleted, UndeletedPath, join};
 use crate::fs::{At, Attributes, Cause, Changes, Error, ErrorKind, FileVersion, New, Result, run_read};
+use crate::values::durations::to_epoch_ms;
 
 /// The extended attribute of an unfinished copy: the time in milliseconds, and the path of the source.
 const MARK: &str = "user.gfs.as-of";
@@ -45,13 +46,13 @@ impl Undelete {
                 "restoring an earlier state needs a different target path, and can't be combined with an id or a start time",
             );
         }
-        if to_ms(time) > fs.core().environment.clock.wall().plus(CLOCKS_DIFFER).raw() {
+        if to_epoch_ms(time) > fs.core().environment.clock.wall().plus(CLOCKS_DIFFER).raw() {
             return refuse("that time is in the future: a date without an offset is in UTC");
         }
         let Some(top) = fs.directory_with_versions(path).await? else {
             return refuse("it keeps no versions, so its earlier states are unknown");
         };
-        let mark = format!("{} {path}", to_ms(time));
+        let mark = format!("{} {path}", to_epoch_ms(time));
         let begun = self.find_unfinished_copy(&mark).await?;
         let source = if_present(fs.attributes(path).await)?;
         if source.as_ref().is_some_and(|source| !source.is_directory()) {
@@ -152,7 +153,7 @@ impl Undelete {
     /// versions were not on.
     async fn find_in_trash_at(&self, past: &Past) -> Result<Vec<UndeletedPath>> {
         let sources = Sources { paths: past.paths.clone(), has_trash: true, has_versions: false };
-        let time_ms = to_ms(past.time);
+        let time_ms = to_epoch_ms(past.time);
         let mut was_there = |it: &Deletion| (it.created_ms..it.deleted_ms).contains(&time_ms);
         let all = self.read_deletions(&sources, String::new(), &mut was_there).await?.deletions;
         let mut missing = Vec::new();

@@ -1,7 +1,7 @@
 //! The deletions below a directory, whether they have left an entry in the trash or a delete marker.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures::TryStreamExt;
 use gfs_types::id::EntryId;
@@ -13,6 +13,7 @@ use super::{PATHS_MAX, Undelete, key_below};
 use crate::fs::{Cause, Result, run_read};
 use crate::namespace::trash::Deleted;
 use crate::tree::trash::VolumesBelow;
+use crate::values::durations::to_epoch_ms;
 
 /// What a deletion has left.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,10 +63,6 @@ impl From<&Deleted> for Deletion {
             modified_ms: entry.modified.raw(),
         }
     }
-}
-
-pub(super) fn to_ms(time: SystemTime) -> u64 {
-    u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Undelete {
@@ -129,8 +126,8 @@ impl Undelete {
                     continue;
                 }
             }
-            let (created_ms, modified_ms) = (to_ms(file.created), to_ms(file.modified));
-            let deleted_ms = to_ms(marker.modified);
+            let (created_ms, modified_ms) = (to_epoch_ms(file.created), to_epoch_ms(file.modified));
+            let deleted_ms = to_epoch_ms(marker.modified);
             add(
                 &mut page,
                 &marker.key,

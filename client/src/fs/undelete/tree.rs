@@ -6,7 +6,7 @@ use futures::stream::{self, StreamExt};
 use gfs_types::id::EntryId;
 use gfs_types::versions::VersionRule;
 
-use super::deletions::{Deletion, Remains, to_ms};
+use super::deletions::{Deletion, Remains};
 use super::one_path::if_present;
 use super::removal::{self, Choice, Choices, End, Span, Survey};
 use super::transient::{WRITE_AHEAD_LOG, database_of, is_lock_file};
@@ -14,6 +14,7 @@ use super::{AT_A_TIME, Undelete, UndeleteOutcome, Undeleted, UndeletedPath, join
 use crate::fs::{At, Cause, ErrorKind, Result, run_change};
 use crate::namespace::trash::PutBack;
 use crate::tree::trash::TrashPaths;
+use crate::values::durations::to_epoch_ms;
 
 /// Where the deleted files of a directory are.
 pub(super) struct Sources {
@@ -62,7 +63,7 @@ impl Undelete {
             }
             Span::LastRemoval(_) | Span::Everything => (false, None),
         };
-        let since_ms = self.since.map_or(0, to_ms);
+        let since_ms = self.since.map_or(0, to_epoch_ms);
         let (mut survey, mut last_ms) = (Survey::default(), 0_u64);
         let mut note = |it: &Deletion| {
             survey.note(it, end);
