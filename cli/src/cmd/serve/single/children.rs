@@ -266,7 +266,7 @@ impl<'a> Children<'a> {
             let worst = waiting.max_by_key(|(_, child)| child.early_deaths);
             problems.extend(worst.and_then(|(server, child)| match child.early_deaths {
                 DEATHS_MAX.. if drive.directory.is_present() => {
-                    Some(drive.problem(&format!("has a {server} that keeps ending; the log says why")))
+                    Some(drive.problem(&format!("has a {server} that keeps exiting; the log says why")))
                 }
                 DEATHS_BEFORE_RENEWAL.. if !drive.directory.is_present() => Some(drive.problem("is gone")),
                 _ => None,

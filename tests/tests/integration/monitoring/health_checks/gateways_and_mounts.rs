@@ -9,6 +9,22 @@ use super::{operate, store, unsecured};
 use crate::s3::keys::{Gateway, Key};
 
 #[tokio::test(flavor = "multi_thread")]
+async fn status_lists_the_tasks_of_every_kind_of_server() {
+    let cluster = Cluster::start(Shape { shadows: 1, ..Shape::default() }).await.unwrap();
+    let _gateway = Gateway::start(&cluster).await;
+    let purposes =
+        ["extends leases", "shortens the log", "verifies the checksums", "removes abandoned uploads"];
+    let servers = ["tasks of master ", "tasks of chunkserver s3: ", "tasks of gateway "];
+    crate::until_printed(&cluster, "cluster status --tasks", &[&purposes[..], &servers].concat()).await;
+    let status = crate::json_lines(&cluster.run_gfs(&["cluster", "status", "--json"]).unwrap()).remove(0);
+    let tasks = status["server_tasks"].as_array().unwrap();
+    assert!(
+        tasks.iter().any(|task| task["server"] == "chunkserver s3" && task["name"] == "scrub"),
+        "{status}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn errors_of_a_gateway_are_found() {
     let mut cluster = Cluster::start(unsecured(Shape::default())).await.unwrap();
     store(&cluster, "/bucket/key", 100, 3).await;
