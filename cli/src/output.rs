@@ -1,5 +1,6 @@
 //! Prints the results of commands, and the progress of long ones.
 
+pub(crate) mod json;
 pub(crate) mod results;
 
 use std::io::{Read, Write};

@@ -19,6 +19,7 @@ use crate::cmd::cluster::df;
 use crate::cmd::cluster::disks::show;
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
+use crate::output::json::to_millis;
 use crate::output::results::ClusterResult;
 use crate::output::{ProgressLine, print_line};
 
@@ -95,13 +96,13 @@ fn as_json<'a>(server: &'a ListedServer, disks: &'a [Disk]) -> ServerJson<'a> {
             draining: drain.is_some(),
             chunks_left: drain.and_then(|drain| drain.chunks_left),
             drain_waits_for: server.drain_waits_for.clone(),
-            maintenance_ms: maintenance.and_then(|left| u64::try_from(left.as_millis()).ok()),
+            maintenance_ms: maintenance.and_then(to_millis),
             ..df::chunkserver_as_json(status)
         },
         space: df::space_as_json(status, disks),
         release,
         safe_to_remove: drain.is_some_and(|drain| drain.is_safe_to_remove()),
-        lost_after_ms: u64::try_from(lost_after.as_millis()).ok(),
+        lost_after_ms: to_millis(*lost_after),
     }
 }
 
@@ -161,7 +162,7 @@ pub(crate) async fn begin_or_end_maintenance(fs: &Gfs, args: &ServerMaintenance)
 
 async fn set_maintenance(session: &Session, args: &ServerMaintenance) -> Result<()> {
     let time = maintenance_time(args);
-    let maintenance_ms = (!time.is_zero()).then(|| u64::try_from(time.as_millis()).ok()).flatten();
+    let maintenance_ms = to_millis(time).filter(|_| !time.is_zero());
     for server in begin_or_end_maintenance(&session.fs, args).await? {
         session.print(&ClusterResult::Maintenance { server: server.raw(), maintenance_ms }, || match time
             .is_zero()

@@ -11,6 +11,7 @@ use gfs_proto::pb::{FindingChange, VolumeOverview};
 use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
 use serde::Serialize;
 
+use crate::output::json::unless_empty;
 use crate::output::{print_line, print_value};
 use crate::values::date::show_date_from_ms;
 
@@ -122,7 +123,7 @@ pub(crate) struct HealthCheckJson<'a> {
     command: &'a str,
     since_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    volume: Option<&'a String>,
+    volume: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     planned: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -139,7 +140,7 @@ pub(crate) fn health_check_as_json(finding: &Finding) -> HealthCheckJson<'_> {
         advice,
         command,
         since_ms: *since_ms,
-        volume: (!volume.is_empty()).then_some(volume),
+        volume: unless_empty(volume),
         planned: finding.planned.then_some(true),
         at_ms: None,
     }
@@ -163,7 +164,7 @@ pub(crate) struct VolumeJson<'a> {
     path: &'a str,
     state: &'a str,
     color: &'static str,
-    leader: Option<&'a String>,
+    leader: Option<&'a str>,
     silent_ms: Option<u64>,
     version: Option<u64>,
     files: Option<u64>,
@@ -192,7 +193,7 @@ pub(crate) fn volume_as_json<'a>(volume: &'a VolumeOverview) -> VolumeJson<'a> {
         path: &volume.path,
         state: &volume.state,
         color: volume.color().name(),
-        leader: (!volume.leader.is_empty()).then_some(&volume.leader),
+        leader: unless_empty(&volume.leader),
         silent_ms: volume.silent_ms,
         version: known(volume.version.into()),
         files: known(volume.files),

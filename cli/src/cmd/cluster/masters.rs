@@ -26,6 +26,7 @@ use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with};
 use crate::files::remote_path::normalize_path;
 use crate::listeners::listen_as_server;
+use crate::output::json::to_millis;
 use crate::output::results::ClusterResult;
 use crate::output::{print_json, print_line};
 use crate::process::shared_directory::make_private_if_unused;
@@ -162,7 +163,6 @@ fn as_json<'a>(
     master: &'a MasterStatus,
     volume: Option<&'a str>,
 ) -> MasterJson<'a> {
-    let silent_ms = details.silence_of(master.id).and_then(|silence| u64::try_from(silence.as_millis()).ok());
     MasterJson {
         master: master.id,
         listed: ListedMaster { address: master.address.clone() },
@@ -170,7 +170,7 @@ fn as_json<'a>(
         role: role_name(details, master),
         votes: master.voter,
         lag: master.lag,
-        silent_ms,
+        silent_ms: details.silence_of(master.id).and_then(to_millis),
         free_bytes: master.free_bytes,
         release: details.release_of_master(master.id),
         name: MasterId::from_raw(master.id).name().to_string(),

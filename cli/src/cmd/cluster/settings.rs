@@ -7,6 +7,7 @@ use gfs_proto::text::{show_bytes, show_rough_duration};
 
 use crate::args::ClusterSet;
 use crate::connection::session::Session;
+use crate::output::json::to_millis;
 use crate::output::results::ClusterResult;
 
 pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Result<()> {
@@ -34,16 +35,13 @@ pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Res
     }
     if let Some(period) = args.backup_every {
         session.fs.admin().set_backup_period(period).await?;
-        session.print(
-            &ClusterResult::BackupPeriod { backup_every_ms: u64::try_from(period.as_millis()).ok() },
-            || {
-                if period.is_zero() {
-                    "no backup is expected".to_owned()
-                } else {
-                    format!("a backup is expected every {}", show_rough_duration(period))
-                }
-            },
-        )?;
+        session.print(&ClusterResult::BackupPeriod { backup_every_ms: to_millis(period) }, || {
+            if period.is_zero() {
+                "no backup is expected".to_owned()
+            } else {
+                format!("a backup is expected every {}", show_rough_duration(period))
+            }
+        })?;
     }
     if let Some(hold) = args.hold_version {
         let version = session.fs.admin().hold_version(hold).await?;
@@ -60,7 +58,7 @@ pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Res
 
 async fn set_lost_after(session: &Session, time: Duration) -> Result<()> {
     session.fs.admin().set_lost_after(time).await?;
-    session.print(&ClusterResult::LostAfter { lost_after_ms: u64::try_from(time.as_millis()).ok() }, || {
+    session.print(&ClusterResult::LostAfter { lost_after_ms: to_millis(time) }, || {
         format!("replicas of a chunkserver that is down are replaced after {}", show_rough_duration(time))
     })
 }

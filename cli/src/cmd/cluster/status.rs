@@ -19,6 +19,7 @@ use crate::config::CommandSettings;
 use crate::connection::lost_quorum::LostQuorum;
 use crate::connection::session::{Session, run_connected};
 use crate::exit;
+use crate::output::json::to_millis;
 
 /// The status warns if the cluster's own date, which decides when trash expires, is more than this ahead of the
 /// clocks.
@@ -79,10 +80,6 @@ async fn print_status(session: &Session, args: &ClusterStatus) -> Result<()> {
         );
         lines.join("\n")
     })
-}
-
-fn to_millis(time: Duration) -> Option<u64> {
-    u64::try_from(time.as_millis()).ok()
 }
 
 /// Says how much data still has to move until the chunkservers are equally full.

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use crate::args::{Calls, TopSettings};
 use crate::exit::{print_to_stderr, usage_error};
+use crate::output::json::unless_empty;
 use crate::output::print_value;
 use crate::values::date::show_date_from_ms;
 
@@ -83,7 +84,7 @@ struct CallJson<'a> {
     took_us: u64,
     server: &'a str,
     peer: &'a str,
-    user: Option<String>,
+    user: Option<&'a str>,
     trail: Option<TraceId>,
     call: &'a str,
     head: Option<HeadJson>,
@@ -91,12 +92,11 @@ struct CallJson<'a> {
     reply: &'a Value,
     request_bytes: u64,
     reply_bytes: u64,
-    error: Option<String>,
-    error_text: Option<String>,
+    error: Option<&'a str>,
+    error_text: Option<&'a str>,
 }
 
 fn to_json<'a>(record: &'a CallRecord, [request, reply]: &'a [Value; 2]) -> CallJson<'a> {
-    let unless_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     let head = (record.handle > 0).then_some(HeadJson {
         handle: record.handle,
         version: record.version,

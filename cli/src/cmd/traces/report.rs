@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::operation::{CALLER_LEFT, Cause, Operation, SLOW_US, Share, shares_of};
 use super::verdict::place_name;
+use crate::output::json::unless_empty;
 
 /// The text about one operation lists at most this many calls: the failed and the slowest ones.
 const CALLS_MAX: usize = 20;
@@ -141,11 +142,10 @@ struct ShareJson {
 }
 
 fn share_json(share: &Share) -> ShareJson {
-    let peer = Some(&share.peer).filter(|peer| !peer.is_empty());
     ShareJson {
         place: place_name(share.place),
         at: share.at.clone(),
-        peer: peer.cloned(),
+        peer: unless_empty(&share.peer).map(str::to_owned),
         time_us: share.time_us,
     }
 }
@@ -156,7 +156,7 @@ struct SpanJson<'a> {
     call: &'a str,
     began_us: u64,
     took_us: u64,
-    error: Option<&'a String>,
+    error: Option<&'a str>,
     chunk: Option<u64>,
     bytes: u64,
     index: Option<u64>,
@@ -170,7 +170,7 @@ fn span_json(span: &TrailNote) -> SpanJson<'_> {
         call: &span.call,
         began_us: span.began_us,
         took_us: span.took_us,
-        error: Some(&span.error).filter(|error| !error.is_empty()),
+        error: unless_empty(&span.error),
         chunk: number(span.chunk),
         bytes: span.bytes,
         index: number(span.index),

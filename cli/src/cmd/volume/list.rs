@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::args::VolumeList;
 use crate::cmd::cluster::volumes::describe_health;
 use crate::connection::session::Session;
+use crate::output::json::unless_empty;
 use crate::output::{print_json, print_line};
 
 const UNLISTED: &str = "unlisted";
@@ -51,7 +52,7 @@ struct VolumeJson<'a> {
     cluster: String,
     masters: &'a [String],
     color: Option<&'static str>,
-    leader: Option<&'a String>,
+    leader: Option<&'a str>,
     silent_ms: Option<u64>,
     spare_masters: Option<u32>,
     version: Option<u32>,
@@ -81,7 +82,7 @@ impl Row<'_> {
             cluster: cluster.to_string(),
             masters,
             color: self.seen.map(|seen| seen.color().name()),
-            leader: self.seen.map(|seen| &seen.leader).filter(|leader| !leader.is_empty()),
+            leader: self.seen.and_then(|seen| unless_empty(&seen.leader)),
             silent_ms: self.seen.and_then(|seen| seen.silent_ms),
             spare_masters: self.seen.and_then(|seen| seen.spare_masters),
             version: figures.map(|seen| seen.version),

@@ -8,6 +8,7 @@ use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
 use serde::Serialize;
 
 use crate::exit::print_to_stderr;
+use crate::output::json::to_millis;
 
 /// Stands for a value that is unknown.
 pub(super) const UNKNOWN: &str = "-";
@@ -92,7 +93,7 @@ pub(super) fn align<const N: usize>(rows: &[[String; N]], numbers: std::ops::Ran
 }
 
 fn unix_ms(time: Option<SystemTime>) -> Option<u64> {
-    u64::try_from(time?.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
+    to_millis(time?.duration_since(UNIX_EPOCH).ok()?)
 }
 
 fn micros(time: Option<Duration>) -> Option<u64> {
@@ -140,7 +141,7 @@ pub(crate) fn as_json(disk: &Disk) -> DiskJson<'_> {
     let scrub = health.map(|health| {
         let scrub = health.scrub;
         ScrubJson {
-            period_ms: u64::try_from(scrub.period.as_millis()).ok(),
+            period_ms: to_millis(scrub.period),
             last_began_ms: unix_ms(scrub.last_began),
             last_ended_ms: unix_ms(scrub.last_ended),
             began_ms: unix_ms(scrub.began),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::output::json::unless_empty;
 use gfs_client::ReplicaState;
 use gfs_client::fs::{Code, ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation};
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count};
@@ -84,7 +85,7 @@ struct HolderJson<'a> {
     server: u64,
     address: &'a str,
     rack: &'a str,
-    obstacle: Option<&'a String>,
+    obstacle: Option<&'a str>,
     replicas: &'a BTreeMap<&'a str, u64>,
 }
 
@@ -148,7 +149,7 @@ impl Summary {
 
     pub(super) fn to_json(&self) -> SummaryJson<'_> {
         let servers = self.servers.iter().map(|(id, Holder { server, replicas })| {
-            let obstacle = Some(&server.obstacle).filter(|obstacle| !obstacle.is_empty());
+            let obstacle = unless_empty(&server.obstacle);
             HolderJson { server: *id, address: &server.address, rack: &server.rack, obstacle, replicas }
         });
         SummaryJson {
@@ -352,12 +353,12 @@ pub(super) struct ChunkJson<'a> {
     handle: u64,
     goal: u32,
     replicas: Vec<ReplicaJson>,
-    code: Option<String>,
-    coding: Option<String>,
-    coding_text: Option<String>,
-    problem: Option<String>,
-    repair: Option<String>,
-    repair_text: Option<String>,
+    code: Option<&'a str>,
+    coding: Option<&'a str>,
+    coding_text: Option<&'a str>,
+    problem: Option<&'a str>,
+    repair: Option<&'a str>,
+    repair_text: Option<&'a str>,
 }
 
 pub(super) fn chunk_to_json<'a>(path: &'a str, chunk: &'a ExplainedChunk) -> ChunkJson<'a> {
@@ -366,7 +367,7 @@ pub(super) fn chunk_to_json<'a>(path: &'a str, chunk: &'a ExplainedChunk) -> Chu
         state: state_name(replica),
         shard: replica.shard,
     });
-    let unless_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+
     ChunkJson {
         path,
         index: chunk.index,
