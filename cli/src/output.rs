@@ -4,9 +4,11 @@ pub(crate) mod json;
 pub(crate) mod results;
 
 use std::io::{Read, Write};
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::Result;
+use gfs_proto::text::escape_controls;
 use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -108,6 +110,20 @@ pub(crate) fn print_line(line: &str) -> Result<()> {
     out.write_all(line.as_bytes())?;
     out.write_all(b"\n")?;
     Ok(())
+}
+
+/// Lines whose columns are as wide as their cells. Those in `numbers` are aligned to the right.
+pub(crate) fn table<const N: usize>(rows: &[[String; N]], numbers: Range<usize>) -> Vec<String> {
+    let widths: [usize; N] =
+        std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
+    let line = |row: &[String; N]| {
+        let cells = row.iter().zip(widths).enumerate().map(|(column, (cell, width))| {
+            let gap = " ".repeat(width - cell.chars().count());
+            if numbers.contains(&column) { gap + cell } else { format!("{cell}{gap}") }
+        });
+        escape_controls(cells.collect::<Vec<_>>().join("  ").trim_end())
+    };
+    rows.iter().map(line).collect()
 }
 
 /// How much is logged without `RUST_LOG`, and whether errors come with advice.

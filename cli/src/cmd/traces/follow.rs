@@ -17,7 +17,7 @@ use super::otlp::span_id;
 use super::report;
 use crate::connection::session::Session;
 use crate::exit::{self, print_to_stderr};
-use crate::output::{print_line, to_sorted_json};
+use crate::output::{print_line, table, to_sorted_json};
 use crate::process::stop_signal::StopSignal;
 
 const PERIOD: Duration = Duration::from_secs(2);
@@ -134,7 +134,7 @@ impl Follower<'_> {
             let line = if self.session.json {
                 to_sorted_json(&report::to_json(operation, found))?
             } else {
-                report::table(&[report::list_row(operation)], &[]).concat()
+                table(&[report::list_row(operation)], 0..0).concat()
             };
             let since = self.held.remove(&trace_id).map_or_else(Instant::now, |(since, _)| since);
             if operation.main.is_operation {

@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::operation::{CALLER_LEFT, Cause, Operation, SLOW_US, Share, shares_of};
 use super::verdict::place_name;
 use crate::output::json::unless_empty;
+use crate::output::table;
 
 /// The text about one operation lists at most this many calls: the failed and the slowest ones.
 const CALLS_MAX: usize = 20;
@@ -22,19 +23,6 @@ pub(super) fn show_us(us: u64) -> String {
 pub(super) fn show_age(began_us: u64) -> String {
     let age = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     format!("{} ago", show_rough_duration(age.saturating_sub(Duration::from_micros(began_us))))
-}
-
-/// Lines whose columns are as wide as their cells. Those in `numbers` are aligned to the right.
-pub(super) fn table<const N: usize>(rows: &[[String; N]], numbers: &[usize]) -> Vec<String> {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: [usize; N] = std::array::from_fn(width);
-    let line = |row: &[String; N]| {
-        let cells = row.iter().zip(widths).enumerate().map(|(column, (cell, width))| {
-            if numbers.contains(&column) { format!("{cell:>width$}") } else { format!("{cell:width$}") }
-        });
-        escape_controls(cells.collect::<Vec<_>>().join("  ").trim_end())
-    };
-    rows.iter().map(line).collect()
 }
 
 pub(super) const LIST_HEADING: [&str; 6] = ["TRACE", "BEGAN", "TOOK", "OPERATION", "BY", "MOST TIME WENT TO"];
@@ -102,7 +90,7 @@ pub(super) fn explain(operation: &Operation, found: &TrailNotes) -> String {
         let heading = ["AT", "TOOK", "SERVER", "CALL", ""].map(str::to_owned);
         let rows: Vec<_> =
             [heading].into_iter().chain(calls.iter().map(|span| call_row(span, began_us))).collect();
-        lines.extend(indented(table(&rows, &[0, 1])));
+        lines.extend(indented(table(&rows, 0..2)));
     }
     let is_notable = |share: &&Share| share.time_us >= main.took_us / 50;
     let shares: Vec<_> = operation
@@ -116,7 +104,7 @@ pub(super) fn explain(operation: &Operation, found: &TrailNotes) -> String {
             String::new(),
             "Where the time went (waits at different places may overlap):".to_owned(),
         ]);
-        lines.extend(indented(table(&shares, &[0])));
+        lines.extend(indented(table(&shares, 0..1)));
     }
     lines.push(String::new());
     match operation.cause().filter(|_| main.is_operation || main.took_us >= SLOW_US) {

@@ -15,7 +15,7 @@ use super::report;
 use crate::args::{self, TopSettings};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, error_with_advice, print_to_stderr, usage_error};
-use crate::output::{print_json, print_line};
+use crate::output::{print_json, print_line, table};
 
 /// Servers keep their spans for this long.
 const SINCE_MAX: Duration = Duration::from_secs(3600);
@@ -65,7 +65,7 @@ async fn list(session: &Session, args: &args::Slow, collector: Option<&Collector
     } else if let Some(first) = shown.first() {
         let heading = report::LIST_HEADING.map(str::to_owned);
         let rows: Vec<_> = [heading].into_iter().chain(shown.iter().map(|it| report::list_row(it))).collect();
-        print_line(&report::table(&rows, &[1, 2]).join("\n"))?;
+        print_line(&table(&rows, 1..3).join("\n"))?;
         let more = match (all.len() - shown.len(), found.left_out) {
             (0, 0) => String::new(),
             (count, 0) => format!("{count} more are not shown. "),

@@ -7,10 +7,10 @@ use anyhow::Result;
 use gfs_mount::MountStatistics;
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count};
 
-use super::report::{show_age, show_us, table};
+use super::report::{show_age, show_us};
 use crate::args::{self, TopSettings};
 use crate::exit::{self, error_with_advice};
-use crate::output::print_unsorted;
+use crate::output::{print_unsorted, table};
 
 /// A mount answers from its memory. One that takes this long is frozen.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ fn to_text(statistics: &MountStatistics) -> String {
         let [count, errors, calls] = [it.count, it.errors, it.cluster_calls].map(show_count);
         [it.request.clone(), count, errors, mean, longest, calls, bytes]
     }));
-    lines.extend(table(&rows, &[1, 2, 3, 4, 5, 6]));
+    lines.extend(table(&rows, 1..7));
     let (errors, lost) =
         (count_of(statistics.recent_errors, "error"), count_of(statistics.lost_files, "file"));
     lines.push(format!("\n{errors} in the last 5 min; {lost} with lost writes since the start"));
@@ -61,7 +61,7 @@ fn to_text(statistics: &MountStatistics) -> String {
             [it.trail, show_age(it.began_us), show_us(it.took_us), it.request, it.slowest_call, it.error]
         }));
         lines.push("\nThe slowest and the failed requests of the last 15 min:".to_owned());
-        lines.extend(table(&rows, &[1, 2]));
+        lines.extend(table(&rows, 1..3));
         lines.push(format!(
             "\n`gfs slow {}` says where the time of the first went.",
             escape_controls(&first.trail)

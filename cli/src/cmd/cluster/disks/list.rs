@@ -10,7 +10,7 @@ use super::selection::select;
 use super::show::{self, UNKNOWN};
 use crate::args::DiskList;
 use crate::connection::session::Session;
-use crate::output::{print_json, print_line};
+use crate::output::{print_json, print_line, table};
 
 #[rustfmt::skip]
 const HEADING: [&str; 12] = [
@@ -30,7 +30,7 @@ fn as_text(servers: &[ServerDisks]) -> String {
     let disks = || servers.iter().flat_map(|server| server.disks.iter().map(move |disk| (server, disk)));
     let rows =
         [HEADING.map(str::to_owned)].into_iter().chain(disks().map(|(server, disk)| row(server, disk)));
-    let mut rows = show::align(&rows.collect::<Vec<_>>(), 3..11).into_iter();
+    let mut rows = table(&rows.collect::<Vec<_>>(), 3..11).into_iter();
     let mut lines = Vec::from_iter(rows.next());
     for (row, (_, disk)) in rows.zip(disks()) {
         lines.push(row);

@@ -16,7 +16,7 @@ use super::{POLL_PERIOD, PRINT_PERIOD};
 use crate::args::Scrub;
 use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice, failed_with};
-use crate::output::{print_json, print_line};
+use crate::output::{print_json, print_line, table};
 
 /// Servers that get their orders at the same time.
 const ORDERS_AT_ONCE: usize = 16;
@@ -267,7 +267,7 @@ fn print_status(session: &Session, servers: &[ServerDisks]) -> Result<()> {
     }
     let heading = ["server", "directory", "state", "period", "last scrub", "running pass"].map(str::to_owned);
     let rows = servers.iter().flat_map(|server| server.disks.iter().map(|disk| status_row(server, disk)));
-    print_line(&show::align(&[heading].into_iter().chain(rows).collect::<Vec<_>>(), 0..0).join("\n"))
+    print_line(&table(&[heading].into_iter().chain(rows).collect::<Vec<_>>(), 0..0).join("\n"))
 }
 
 fn status_row(server: &ServerDisks, disk: &Disk) -> [String; 6] {

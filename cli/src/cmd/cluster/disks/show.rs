@@ -78,20 +78,6 @@ pub(super) fn print_gaps(servers: &[ServerDisks]) {
     }
 }
 
-/// Aligns the cells of rows. The columns in `numbers` are aligned right.
-pub(super) fn align<const N: usize>(rows: &[[String; N]], numbers: std::ops::Range<usize>) -> Vec<String> {
-    let widths: [usize; N] =
-        std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
-    let line = |row: &[String; N]| {
-        let cells = row.iter().zip(widths).enumerate().map(|(column, (cell, width))| {
-            let gap = " ".repeat(width - cell.chars().count());
-            if numbers.contains(&column) { gap + cell } else { format!("{cell}{gap}") }
-        });
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-    };
-    rows.iter().map(line).collect()
-}
-
 fn unix_ms(time: Option<SystemTime>) -> Option<u64> {
     to_millis(time?.duration_since(UNIX_EPOCH).ok()?)
 }
