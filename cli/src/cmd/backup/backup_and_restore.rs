@@ -188,7 +188,7 @@ async fn choose_public_keys(session: &Session, args: &Backup) -> Result<Vec<Publ
         return Ok(Vec::new());
     }
     let keys = find_public_keys(&args.encrypt_to, Path::new(PUBLIC_KEYS_FILE))?;
-    if keys.is_empty() && has_keys(session).await? {
+    if keys.is_empty() && session.fs.identity().await?.mode != AccessMode::Open {
         return Err(usage_error(format!(
             "a backup of this cluster contains its keys, and must be encrypted: run `gfs backup-key gfs-backup.key | \
              sudo tee {PUBLIC_KEYS_FILE}` once, and keep gfs-backup.key elsewhere; or add --encrypt-to KEY, or \
@@ -329,8 +329,4 @@ pub(crate) async fn restore(top: &TopSettings, args: &Restore) -> Result<()> {
         listen,
         if args.closed { RESTORED_SECURED } else { RESTORED_AS_IT_WAS }
     ))
-}
-
-async fn has_keys(session: &Session) -> Result<bool> {
-    Ok(session.fs.identity().await?.mode != AccessMode::Open)
 }

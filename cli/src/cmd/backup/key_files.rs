@@ -11,8 +11,8 @@ use crate::cmd::backup::encryption::{PrivateKey, PublicKey};
 use crate::config::toml_file::decode_utf8_or_utf16;
 use crate::exit::usage_error;
 use crate::files::local_temp_file::{PRIVATE_MODE, TemporaryFile};
+use crate::output::print_value;
 use crate::output::results::ClusterResult;
-use crate::output::{print_json, print_line};
 
 /// The file with the public keys to which backups are encrypted, unless `--encrypt-to` is given.
 pub(crate) const PUBLIC_KEYS_FILE: &str = "/etc/gfs/backup.pub";
@@ -37,11 +37,8 @@ pub(crate) async fn run(top: &TopSettings, args: &BackupKey) -> Result<()> {
     }
     for key in read_private_keys(file)? {
         let public = key.public_key().to_string();
-        if args.json || top.json {
-            print_json(&ClusterResult::BackupKey { file, public_key: &public, created: is_new })?;
-        } else {
-            print_line(&public)?;
-        }
+        let value = ClusterResult::BackupKey { file, public_key: &public, created: is_new };
+        print_value(args.json || top.json, &value, || public.clone())?;
     }
     Ok(())
 }

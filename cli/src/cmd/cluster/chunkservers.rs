@@ -218,8 +218,8 @@ async fn drain(session: &Session, args: &ServerDrain) -> Result<()> {
         let drain = listed.and_then(|listed| Some((listed.drain?, listed.drain_waits_for)));
         let Some((drain, awaited)) = drain else {
             let what = format!("the drain of {server} was cancelled");
-            let step = "run the command again to restart the drain".to_owned();
-            return Err(ErrorWithAdvice { what, step, code: exit::OTHER }.into());
+            let step = "run the command again to restart the drain";
+            return Err(exit::error_with_advice(exit::OTHER, what, step));
         };
         let is_over = drain.is_safe_to_remove() || args.no_wait;
         let is_news = last_printed.as_ref().is_none_or(|(last, waited, at)| {
@@ -279,9 +279,8 @@ pub(crate) async fn ok_to_stop(session: &Session, args: &OkToStop) -> Result<()>
         check.unreadable, check.below
     );
     let step = "for a short stop, --enough 1 asks only whether all files can still be read; `gfs server drain SERVER` moves the \
-                replicas to other servers first"
-        .to_owned();
-    Err(ErrorWithAdvice { what, step, code: exit::UNAVAILABLE }.into())
+                replicas to other servers first";
+    Err(exit::error_with_advice(exit::UNAVAILABLE, what, step))
 }
 
 fn show_stop_check(check: &StopCheck) -> String {

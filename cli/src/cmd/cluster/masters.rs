@@ -28,7 +28,7 @@ use crate::files::remote_path::normalize_path;
 use crate::listeners::listen_as_server;
 use crate::output::json::to_millis;
 use crate::output::results::ClusterResult;
-use crate::output::{print_json, print_line};
+use crate::output::{print_json, print_line, print_value};
 use crate::process::shared_directory::make_private_if_unused;
 use crate::values::date::show_date_from_ms;
 use crate::values::local_path;
@@ -341,8 +341,7 @@ async fn recover(top: &TopSettings, args: &MasterRecover) -> Result<()> {
     let environment = Environment::real();
     let data = local_path::resolve_directory(&args.data)?;
     let survivor = raft::inspect_directory(&data, &environment).await?;
-    let others = survivor.members.iter().filter(|member| member.id != survivor.id);
-    let others: Vec<String> = others.map(|member| member.address.clone()).collect();
+    let others: Vec<String> = other_members(&survivor).map(|member| member.address.clone()).collect();
     let net = master_certificate::environment(&data)?.map_or_else(|| environment.net.clone(), |own| own.net);
     if let Some(running) = quorum_advice::find_running_master(net, &others, survivor.cluster).await {
         let what = format!("another master of this cluster runs at {running}");
@@ -350,21 +349,18 @@ async fn recover(top: &TopSettings, args: &MasterRecover) -> Result<()> {
             "start the missing masters if you can; if too few are left, stop {running}, too, and recover the master with the \
              highest term and log entry"
         );
-        return Err(ErrorWithAdvice { what, step, code: exit::OTHER }.into());
+        return Err(exit::error_with_advice(exit::OTHER, what, step));
     }
-    if args.json || top.json {
-        print_json(&survivor_as_json(&survivor, args.give_up))?;
-    } else {
-        print_line(&survivor_as_text(&survivor))?;
-    }
+    let is_json = args.json || top.json;
+    print_value(is_json, &survivor_as_json(&survivor, args.give_up), || survivor_as_text(&survivor))?;
     if !args.give_up {
-        if !(args.json || top.json) {
+        if !is_json {
             print_line("nothing was changed: add --give-up to make this master the only one")?;
         }
         return Ok(());
     }
     let founded = raft::recover_from_directory(&data, &environment).await?;
-    if !(args.json || top.json) {
+    if !is_json {
         let flags =
             if Group::of_id(founded.master.raw()).is_root() { "--join" } else { "--volume PATH --join" };
         print_line(&format!(
@@ -373,6 +369,10 @@ async fn recover(top: &TopSettings, args: &MasterRecover) -> Result<()> {
         ))?;
     }
     Ok(())
+}
+
+fn other_members(survivor: &StoppedMaster) -> impl Iterator<Item = &raft::Member> {
+    survivor.members.iter().filter(|member| member.id != survivor.id)
 }
 
 #[derive(Serialize)]
@@ -394,8 +394,8 @@ struct SurvivorJson<'a> {
 
 fn survivor_as_json(survivor: &StoppedMaster, recovered: bool) -> SurvivorJson<'_> {
     let (term, entry) = survivor.last;
-    let members = survivor.members.iter().filter(|member| member.id != survivor.id);
-    let others = members.map(|member| MemberJson { master: member.id.raw(), address: &member.address });
+    let others = other_members(survivor)
+        .map(|member| MemberJson { master: member.id.raw(), address: &member.address });
     SurvivorJson {
         cluster: survivor.cluster.to_string(),
         master: survivor.id.raw(),
@@ -414,7 +414,7 @@ fn survivor_as_text(survivor: &StoppedMaster) -> String {
         format!("{} of cluster {}", survivor.id.name(), survivor.cluster),
         format!("knows everything up to term {term}, log entry {}, of {date}", entry.raw()),
     ];
-    let others = survivor.members.iter().filter(|member| member.id != survivor.id);
+    let others = other_members(survivor);
     lines.extend(others.map(|member| format!("given up: {} at {}", member.id.name(), member.address)));
     lines.push("may be lost: changes that the other masters acknowledged after this log entry".to_owned());
     lines.join("\n")

@@ -18,7 +18,10 @@ pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Res
         })?;
     }
     if let Some(time) = args.lost_after {
-        set_lost_after(session, time).await?;
+        session.fs.admin().set_lost_after(time).await?;
+        session.print(&ClusterResult::LostAfter { lost_after_ms: to_millis(time) }, || {
+            format!("replicas of a chunkserver that is down are replaced after {}", show_rough_duration(time))
+        })?;
     }
     if let Some(rate) = args.repair_rate {
         session.fs.admin().set_repair_rate(rate).await?;
@@ -54,11 +57,4 @@ pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Res
         })?;
     }
     Ok(())
-}
-
-async fn set_lost_after(session: &Session, time: Duration) -> Result<()> {
-    session.fs.admin().set_lost_after(time).await?;
-    session.print(&ClusterResult::LostAfter { lost_after_ms: to_millis(time) }, || {
-        format!("replicas of a chunkserver that is down are replaced after {}", show_rough_duration(time))
-    })
 }

@@ -209,6 +209,7 @@ pub(super) fn as_json<'a>(
     }
 }
 
+#[derive(Serialize)]
 pub(super) struct ReplicaLocation<'a> {
     server: u64,
     address: &'a str,
@@ -227,19 +228,12 @@ impl<'a> From<&'a gfs_proto::pb::Replica> for ReplicaLocation<'a> {
 }
 
 #[derive(Serialize)]
-struct LocationJson<'a> {
-    server: u64,
-    address: &'a str,
-    rack: &'a str,
-}
-
-#[derive(Serialize)]
 pub(super) struct MisplacedJson<'a> {
     path: &'a str,
     index: u32,
     handle: u64,
     health: &'static str,
-    replicas: Vec<LocationJson<'a>>,
+    replicas: &'a [ReplicaLocation<'a>],
 }
 
 pub(super) fn misplaced_as_json<'a>(
@@ -247,15 +241,7 @@ pub(super) fn misplaced_as_json<'a>(
     handle: u64,
     replicas: &'a [ReplicaLocation<'a>],
 ) -> MisplacedJson<'a> {
-    let replica =
-        |at: &'a ReplicaLocation<'a>| LocationJson { server: at.server, address: at.address, rack: at.rack };
-    MisplacedJson {
-        path: position.path,
-        index: position.index,
-        handle,
-        health: "misplaced",
-        replicas: replicas.iter().map(replica).collect(),
-    }
+    MisplacedJson { path: position.path, index: position.index, handle, health: "misplaced", replicas }
 }
 
 pub(super) fn misplaced_as_text(
