@@ -35,7 +35,8 @@ fn clusters(data: &[u8]) {
         1 => {
             let Ok(status) = ClusterStatusReply::decode(dice.rest()) else { return };
             let details = gfs_client::ClusterDetails::from(status.clone());
-            let (text, json) = (cluster::status::as_text(&details), cluster::status::as_json(&details));
+            let (text, json) =
+                (cluster::status::as_text(&details), cluster::status::ClusterJson::new(&details));
             assert!(
                 text.contains("chunkservers: ") && df::describe_totals(&status.servers).contains(" alive; ")
             );

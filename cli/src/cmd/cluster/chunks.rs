@@ -1,14 +1,14 @@
 //! `gfs chunks`
 
 use anyhow::Result;
-use gfs_client::fs::{File, StoredChunk};
+use gfs_client::fs::{Code, File, StoredChunk};
 use gfs_client::{Chunk, Comparison, ReplicaSums, Server};
-use serde::Serialize;
 
 use crate::args::Chunks;
 use crate::connection::session::Session;
 use crate::exit::{self, PartialFailure};
 use crate::files::patterns::{PathUse, expand_to_one_path};
+use crate::output::json::json_structs;
 
 /// Maximum number of differing blocks that a line of text lists; JSON has all.
 const BLOCKS_SHOWN: usize = 16;
@@ -21,7 +21,7 @@ pub(crate) async fn run(session: &Session, args: &Chunks) -> Result<()> {
         return verify_replicas(session, &file, &admin.chunks(&file).await?).await;
     }
     for chunk in admin.stored_chunks(&file).await? {
-        session.print(&as_json(&chunk), || as_text(&chunk))?;
+        session.print(&ChunkJson::new(&chunk.chunk, chunk.code), || as_text(&chunk))?;
     }
     Ok(())
 }
@@ -33,7 +33,7 @@ async fn verify_replicas(session: &Session, file: &File, chunks: &[Chunk]) -> Re
         let compared = session.fs.admin().compare_replicas(file, chunk.index).await?;
         corrupt += u64::from(compared.is_corrupt());
         incomplete += u64::from(!compared.is_complete());
-        session.print(&comparison_as_json(&compared), || comparison_as_text(&compared))?;
+        session.print(&ComparisonJson::new(&compared), || comparison_as_text(&compared))?;
     }
     let all = chunks.len() as u64;
     match (corrupt, incomplete) {
@@ -43,42 +43,24 @@ async fn verify_replicas(session: &Session, file: &File, chunks: &[Chunk]) -> Re
     }
 }
 
-#[derive(Serialize)]
-struct ComparedReplicaJson<'a> {
-    server: u64,
-    address: &'a str,
-    length: u32,
-    sealed: bool,
-    error: Option<String>,
-}
+json_structs! {
+    struct ComparedReplicaJson<'a> from (replica: &'a ReplicaSums) {
+        server: u64 = replica.server.id.raw(),
+        address: &'a str = &replica.server.address,
+        length: u32 = replica.length,
+        sealed: bool = replica.sealed,
+        error: Option<String> = replica.error.as_ref().map(ToString::to_string),
+    }
 
-#[derive(Serialize)]
-struct ComparisonJson<'a> {
-    index: u32,
-    handle: u64,
-    version: u64,
-    goal: u32,
-    verdict: &'a str,
-    differing_blocks: Vec<u32>,
-    replicas: Vec<ComparedReplicaJson<'a>>,
-}
-
-fn comparison_as_json(compared: &Comparison) -> ComparisonJson<'_> {
-    let replicas = compared.replicas.iter().map(|replica| ComparedReplicaJson {
-        server: replica.server.id.raw(),
-        address: &replica.server.address,
-        length: replica.length,
-        sealed: replica.sealed,
-        error: replica.error.as_ref().map(ToString::to_string),
-    });
-    ComparisonJson {
-        index: compared.chunk.index.raw(),
-        handle: compared.chunk.handle.raw(),
-        version: compared.chunk.version.raw(),
-        goal: compared.chunk.goal,
-        verdict: describe_comparison(compared),
-        differing_blocks: compared.differing_blocks(),
-        replicas: replicas.collect(),
+    struct ComparisonJson<'a> from (compared: &'a Comparison) {
+        index: u32 = compared.chunk.index.raw(),
+        handle: u64 = compared.chunk.handle.raw(),
+        version: u64 = compared.chunk.version.raw(),
+        goal: u32 = compared.chunk.goal,
+        verdict: &'a str = describe_comparison(compared),
+        differing_blocks: Vec<u32> = compared.differing_blocks(),
+        replicas: Vec<ComparedReplicaJson<'a>> =
+            compared.replicas.iter().map(ComparedReplicaJson::new).collect(),
     }
 }
 
@@ -108,38 +90,22 @@ fn comparison_as_text(compared: &Comparison) -> String {
     )
 }
 
-#[derive(Serialize)]
-struct ReplicaJson<'a> {
-    server: u64,
-    address: &'a str,
-    rack: &'a str,
-    primary: bool,
-}
+json_structs! {
+    struct ReplicaJson<'a> from (server: &'a Server, chunk: &Chunk) {
+        server: u64 = server.id.raw(),
+        address: &'a str = &server.address,
+        rack: &'a str = &server.rack,
+        primary: bool = Some(server.id) == chunk.primary,
+    }
 
-#[derive(Serialize)]
-struct ChunkJson<'a> {
-    index: u32,
-    handle: u64,
-    version: u64,
-    goal: u32,
-    code: Option<String>,
-    replicas: Vec<ReplicaJson<'a>>,
-}
-
-fn as_json(StoredChunk { chunk, code, .. }: &StoredChunk) -> ChunkJson<'_> {
-    let replicas = chunk.replicas.iter().map(|server| ReplicaJson {
-        server: server.id.raw(),
-        address: &server.address,
-        rack: &server.rack,
-        primary: Some(server.id) == chunk.primary,
-    });
-    ChunkJson {
-        index: chunk.index.raw(),
-        handle: chunk.handle.raw(),
-        version: chunk.version.raw(),
-        goal: chunk.goal,
-        code: code.map(|code| code.to_string()),
-        replicas: replicas.collect(),
+    struct ChunkJson<'a> from (chunk: &'a Chunk, code: Option<Code>) {
+        index: u32 = chunk.index.raw(),
+        handle: u64 = chunk.handle.raw(),
+        version: u64 = chunk.version.raw(),
+        goal: u32 = chunk.goal,
+        code: Option<String> = code.map(|code| code.to_string()),
+        replicas: Vec<ReplicaJson<'a>> =
+            chunk.replicas.iter().map(|server| ReplicaJson::new(server, chunk)).collect(),
     }
 }
 

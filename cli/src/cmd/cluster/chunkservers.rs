@@ -8,7 +8,6 @@ use gfs_client::{AffectedFile, Disk, Drain, ListedServer, StopCheck};
 use gfs_output::{Chunkserver, EndangeredFile};
 use gfs_proto::id::ServerId;
 use gfs_proto::text::{escape_controls, show_bytes, show_rough_duration};
-use serde::Serialize;
 
 use crate::args::{
     ClusterForget, MaintenanceTarget, OkToStop, Server, ServerDrain, ServerList, ServerMaintenance,
@@ -18,8 +17,8 @@ use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::df;
 use crate::cmd::cluster::disks::show;
 use crate::connection::session::{Session, run_connected};
-use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
-use crate::output::json::to_millis;
+use crate::exit::{self, failed_with, usage_error};
+use crate::output::json::{json_structs, to_millis};
 use crate::output::results::ClusterResult;
 use crate::output::{ProgressLine, print_line};
 
@@ -73,36 +72,26 @@ async fn list(session: &Session, _: &ServerList) -> Result<()> {
     for server in &servers {
         let disks = all_disks.iter().find(|listed| listed.server.raw() == server.status.id);
         let disks = disks.map_or(&[][..], |listed| &listed.disks);
-        session.print(&as_json(server, disks), || as_text(server, disks, widths))?;
+        session.print(&ServerJson::new(server, disks), || as_text(server, disks, widths))?;
     }
     Ok(())
 }
 
-#[derive(Serialize)]
-struct ServerJson<'a> {
-    #[serde(flatten)]
-    server: Chunkserver,
-    #[serde(flatten)]
-    space: df::SpaceJson<'a>,
-    release: &'a Option<String>,
-    safe_to_remove: bool,
-    lost_after_ms: Option<u64>,
-}
-
-fn as_json<'a>(server: &'a ListedServer, disks: &'a [Disk]) -> ServerJson<'a> {
-    let ListedServer { status, release, drain, maintenance, lost_after, .. } = server;
-    ServerJson {
-        server: Chunkserver {
-            draining: drain.is_some(),
-            chunks_left: drain.and_then(|drain| drain.chunks_left),
-            drain_waits_for: server.drain_waits_for.clone(),
-            maintenance_ms: maintenance.and_then(to_millis),
-            ..df::chunkserver_as_json(status)
+json_structs! {
+    struct ServerJson<'a> from (listed: &'a ListedServer, disks: &'a [Disk]) {
+        #[serde(flatten)]
+        server: Chunkserver = Chunkserver {
+            draining: listed.drain.is_some(),
+            chunks_left: listed.drain.and_then(|drain| drain.chunks_left),
+            drain_waits_for: listed.drain_waits_for.clone(),
+            maintenance_ms: listed.maintenance.and_then(to_millis),
+            ..df::chunkserver_as_json(&listed.status)
         },
-        space: df::space_as_json(status, disks),
-        release,
-        safe_to_remove: drain.is_some_and(|drain| drain.is_safe_to_remove()),
-        lost_after_ms: to_millis(*lost_after),
+        #[serde(flatten)]
+        space: df::SpaceJson<'a> = df::SpaceJson::new(&listed.status, disks),
+        release: &'a Option<String> = &listed.release,
+        safe_to_remove: bool = listed.drain.is_some_and(|drain| drain.is_safe_to_remove()),
+        lost_after_ms: Option<u64> = to_millis(listed.lost_after),
     }
 }
 
@@ -193,13 +182,14 @@ pub(crate) async fn begin_or_cancel_drain(fs: &Gfs, args: &ServerDrain) -> Resul
         .map_err(explain_unknown_server)
 }
 
-#[derive(Serialize)]
-struct DrainJson<'a> {
-    server: u64,
-    draining: bool,
-    chunks_left: Option<u64>,
-    safe_to_remove: bool,
-    waits_for: Option<&'a str>,
+json_structs! {
+    struct DrainJson<'a> from (server: ServerId, drain: Drain, awaited: Option<&'a str>) {
+        server: u64 = server.raw(),
+        draining: bool = true,
+        chunks_left: Option<u64> = drain.chunks_left,
+        safe_to_remove: bool = drain.is_safe_to_remove(),
+        waits_for: Option<&'a str> = awaited,
+    }
 }
 
 async fn drain(session: &Session, args: &ServerDrain) -> Result<()> {
@@ -227,13 +217,7 @@ async fn drain(session: &Session, args: &ServerDrain) -> Result<()> {
         });
         if is_over || is_news {
             last_printed = Some((drain, awaited.clone(), Instant::now()));
-            let value = DrainJson {
-                server: args.server,
-                draining: true,
-                chunks_left: drain.chunks_left,
-                safe_to_remove: drain.is_safe_to_remove(),
-                waits_for: awaited.as_deref(),
-            };
+            let value = DrainJson::new(server, drain, awaited.as_deref());
             session.print(&value, || format!("{server}: {}", show_drain(drain, awaited.as_deref())))?;
         }
         if is_over {

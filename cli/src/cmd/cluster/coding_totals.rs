@@ -1,8 +1,9 @@
 //! The totals of erasure coding in `gfs df` and `gfs cluster status`.
 
-use gfs_client::fs::CodingOverview;
+use gfs_client::fs::{CodingOverview, CodingWait};
 use gfs_proto::text::escape_controls;
-use serde::Serialize;
+
+use crate::output::json::json_structs;
 
 pub(super) fn as_text(coding: &CodingOverview) -> String {
     let mut lines = vec![format!("erasure coding: {}", coding.describe())];
@@ -10,37 +11,20 @@ pub(super) fn as_text(coding: &CodingOverview) -> String {
     lines.join("\n")
 }
 
-#[derive(Serialize)]
-struct WaitJson<'a> {
-    reason: &'a str,
-    text: &'a str,
-    chunks: u64,
-    blocked: bool,
-}
+json_structs! {
+    struct WaitJson<'a> from (wait: &'a CodingWait) {
+        reason: &'a str = &wait.reason,
+        text: &'a str = &wait.text,
+        chunks: u64 = wait.chunks,
+        blocked: bool = wait.blocked,
+    }
 
-#[derive(Serialize)]
-pub(super) struct CodingJson<'a> {
-    counted: bool,
-    chunks: u64,
-    bytes: u64,
-    stored_bytes: u64,
-    saved_bytes: u64,
-    waiting: Vec<WaitJson<'a>>,
-}
-
-pub(super) fn as_json(coding: &CodingOverview) -> CodingJson<'_> {
-    let waiting = coding.waiting.iter().map(|wait| WaitJson {
-        reason: &wait.reason,
-        text: &wait.text,
-        chunks: wait.chunks,
-        blocked: wait.blocked,
-    });
-    CodingJson {
-        counted: coding.counted,
-        chunks: coding.chunks,
-        bytes: coding.bytes,
-        stored_bytes: coding.stored_bytes,
-        saved_bytes: coding.saved_bytes(),
-        waiting: waiting.collect(),
+    pub(super) struct CodingJson<'a> from (coding: &'a CodingOverview) {
+        counted: bool = coding.counted,
+        chunks: u64 = coding.chunks,
+        bytes: u64 = coding.bytes,
+        stored_bytes: u64 = coding.stored_bytes,
+        saved_bytes: u64 = coding.saved_bytes(),
+        waiting: Vec<WaitJson<'a>> = coding.waiting.iter().map(WaitJson::new).collect(),
     }
 }

@@ -4,25 +4,26 @@ use anyhow::Result;
 use gfs_client::fs::{CheckStatus, StateComparison};
 use gfs_proto::id::MasterId;
 use gfs_proto::text::{count_of, escape_controls};
-use serde::Serialize;
 
 use crate::args::ClusterCompare;
 use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice};
 use crate::output::ProgressLine;
+use crate::output::json::json_structs;
 use crate::values::date::show_date_from_ms;
 
 const RESUME: &str = "`gfs cluster set --deletions true`";
 
-#[derive(Serialize)]
-struct ComparisonJson<'a> {
-    rows: u64,
-    compared_masters: &'a [u64],
-    silent_masters: &'a [u64],
-    faults: &'a [String],
-    odd_masters: &'a [u64],
-    deletions_stopped_ms: Option<u64>,
-    alarm_faults: &'a [String],
+json_structs! {
+    struct ComparisonJson<'a> from (comparison: &'a StateComparison, status: &'a CheckStatus) {
+        rows: u64 = comparison.rows,
+        compared_masters: &'a [u64] = &comparison.compared_masters,
+        silent_masters: &'a [u64] = &comparison.silent_masters,
+        faults: &'a [String] = &comparison.faults,
+        odd_masters: &'a [u64] = &status.odd_masters,
+        deletions_stopped_ms: Option<u64> = status.deletions_stopped_ms,
+        alarm_faults: &'a [String] = &status.faults,
+    }
 }
 
 pub(crate) async fn run(session: &Session, _: &ClusterCompare) -> Result<()> {
@@ -31,16 +32,7 @@ pub(crate) async fn run(session: &Session, _: &ClusterCompare) -> Result<()> {
     let comparison = admin.compare_states_with_progress(&progress.callback()).await?;
     drop(progress);
     let status = admin.check_status().await?;
-    let json = ComparisonJson {
-        rows: comparison.rows,
-        compared_masters: &comparison.compared_masters,
-        silent_masters: &comparison.silent_masters,
-        faults: &comparison.faults,
-        odd_masters: &status.odd_masters,
-        deletions_stopped_ms: status.deletions_stopped_ms,
-        alarm_faults: &status.faults,
-    };
-    session.print(&json, || as_text(&comparison, &status))?;
+    session.print(&ComparisonJson::new(&comparison, &status), || as_text(&comparison, &status))?;
     if let Some(odd) = status.odd_masters.first() {
         let name = MasterId::from_raw(*odd).name();
         let step = format!(

@@ -9,12 +9,13 @@ use gfs_output::Chunkserver;
 use gfs_proto::text::{escape_controls, show_bytes};
 use serde::Serialize;
 
-use super::space_usage;
 use crate::args::Df;
-use crate::cmd::cluster::coding_totals;
+use crate::cmd::cluster::coding_totals::{self, CodingJson};
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::disks::show;
+use crate::cmd::cluster::space_usage::{self, UsageJson};
 use crate::connection::session::Session;
+use crate::output::json::json_structs;
 use crate::output::print_line;
 use crate::output::results::FileResult;
 
@@ -23,7 +24,7 @@ const USAGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Serialize)]
 struct DfCodingJson<'a> {
-    coding: Option<coding_totals::CodingJson<'a>>,
+    coding: Option<CodingJson<'a>>,
 }
 
 pub(crate) async fn run(session: &Session, args: &Df) -> Result<()> {
@@ -33,7 +34,7 @@ pub(crate) async fn run(session: &Session, args: &Df) -> Result<()> {
     }
     if args.coding {
         let coding = session.fs.admin().overview().await?.coding;
-        return session.print(&DfCodingJson { coding: coding.as_ref().map(coding_totals::as_json) }, || {
+        return session.print(&DfCodingJson { coding: coding.as_ref().map(CodingJson::new) }, || {
             coding.as_ref().map_or_else(|| "erasure coding: not in use".to_owned(), coding_totals::as_text)
         });
     }
@@ -41,8 +42,7 @@ pub(crate) async fn run(session: &Session, args: &Df) -> Result<()> {
     let servers = &details.status.servers;
     if args.usage {
         let usage = session.fs.admin().space_usage().await?;
-        return session
-            .print(&space_usage::as_json(&usage, servers), || space_usage::as_text(&usage, servers));
+        return session.print(&UsageJson::new(&usage, servers), || space_usage::as_text(&usage, servers));
     }
     let widths = ColumnWidths::fitting(servers.iter().map(|server| (server.id, server.address.as_str())));
     let ColumnWidths { name, address } = widths;
@@ -54,7 +54,7 @@ pub(crate) async fn run(session: &Session, args: &Df) -> Result<()> {
     }
     for server in servers {
         let disks = details.disks_of(server.id);
-        session.print(&as_json(server, disks), || as_text(server, disks, widths))?;
+        session.print(&ServerJson::new(server, disks), || as_text(server, disks, widths))?;
     }
     if !session.json {
         print_line(&describe_totals(servers))?;
@@ -99,30 +99,6 @@ pub(super) fn reserved_bytes(disks: &[Disk]) -> Option<u64> {
     (!disks.is_empty()).then(|| disks.iter().map(|disk| disk.reserved_bytes).fold(0, u64::saturating_add))
 }
 
-#[derive(Serialize)]
-struct ServerJson<'a> {
-    server: u64,
-    address: &'a str,
-    rack: &'a str,
-    alive: bool,
-    last_heartbeat_ms: Option<u64>,
-    #[serde(flatten)]
-    space: SpaceJson<'a>,
-    reserved_bytes: Option<u64>,
-}
-
-fn as_json<'a>(server: &'a ServerStatus, disks: &'a [Disk]) -> ServerJson<'a> {
-    ServerJson {
-        server: server.id,
-        address: &server.address,
-        rack: &server.rack,
-        alive: server.alive,
-        last_heartbeat_ms: ms_since_heartbeat(server),
-        space: space_as_json(server, disks),
-        reserved_bytes: reserved_bytes(disks),
-    }
-}
-
 /// Leaves out drains and maintenance, which `server` does not have.
 pub(super) fn chunkserver_as_json(server: &ServerStatus) -> Chunkserver {
     Chunkserver {
@@ -135,22 +111,24 @@ pub(super) fn chunkserver_as_json(server: &ServerStatus) -> Chunkserver {
     }
 }
 
-#[derive(Serialize)]
-pub(super) struct SpaceJson<'a> {
-    chunks: u64,
-    used_bytes: u64,
-    free_bytes: u64,
-    total_bytes: u64,
-    disks: Vec<show::DiskJson<'a>>,
-}
+json_structs! {
+    struct ServerJson<'a> from (server: &'a ServerStatus, disks: &'a [Disk]) {
+        server: u64 = server.id,
+        address: &'a str = &server.address,
+        rack: &'a str = &server.rack,
+        alive: bool = server.alive,
+        last_heartbeat_ms: Option<u64> = ms_since_heartbeat(server),
+        #[serde(flatten)]
+        space: SpaceJson<'a> = SpaceJson::new(server, disks),
+        reserved_bytes: Option<u64> = reserved_bytes(disks),
+    }
 
-pub(super) fn space_as_json<'a>(server: &'a ServerStatus, disks: &'a [Disk]) -> SpaceJson<'a> {
-    SpaceJson {
-        chunks: server.chunks,
-        used_bytes: server.used_bytes,
-        free_bytes: server.free_bytes,
-        total_bytes: server.total_bytes,
-        disks: disks.iter().map(show::as_json).collect(),
+    pub(super) struct SpaceJson<'a> from (server: &'a ServerStatus, disks: &'a [Disk]) {
+        chunks: u64 = server.chunks,
+        used_bytes: u64 = server.used_bytes,
+        free_bytes: u64 = server.free_bytes,
+        total_bytes: u64 = server.total_bytes,
+        disks: Vec<show::DiskJson<'a>> = disks.iter().map(show::DiskJson::new).collect(),
     }
 }
 

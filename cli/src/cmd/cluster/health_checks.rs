@@ -9,9 +9,8 @@ use gfs_client::fs::{
 };
 use gfs_proto::pb::{FindingChange, VolumeOverview};
 use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
-use serde::Serialize;
 
-use crate::output::json::unless_empty;
+use crate::output::json::{json_structs, unless_empty};
 use crate::output::{print_line, print_value};
 use crate::values::date::show_date_from_ms;
 
@@ -113,207 +112,115 @@ pub(crate) fn describe_tasks(overview: &ClusterOverview, wants_all: bool) -> Vec
     lines
 }
 
-#[derive(Serialize)]
-pub(crate) struct HealthCheckJson<'a> {
-    light: &'a str,
-    subject: &'a str,
-    color: &'static str,
-    text: &'a str,
-    advice: &'a str,
-    command: &'a str,
-    since_ms: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    volume: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    planned: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    at_ms: Option<u64>,
-}
-
-pub(crate) fn health_check_as_json(finding: &Finding) -> HealthCheckJson<'_> {
-    let Finding { light, subject, text, advice, command, since_ms, volume, .. } = finding;
-    HealthCheckJson {
-        light,
-        subject,
-        color: finding.color().name(),
-        text,
-        advice,
-        command,
-        since_ms: *since_ms,
-        volume: unless_empty(volume),
-        planned: finding.planned.then_some(true),
-        at_ms: None,
+json_structs! {
+    pub(crate) struct HealthCheckJson<'a> from (finding: &'a Finding) {
+        light: &'a str = &finding.light,
+        subject: &'a str = &finding.subject,
+        color: &'static str = finding.color().name(),
+        text: &'a str = &finding.text,
+        advice: &'a str = &finding.advice,
+        command: &'a str = &finding.command,
+        since_ms: u64 = finding.since_ms,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        volume: Option<&'a str> = unless_empty(&finding.volume),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        planned: Option<bool> = finding.planned.then_some(true),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        at_ms: Option<u64> = None,
     }
-}
 
-#[derive(Serialize)]
-struct MasterJson<'a> {
-    name: &'a str,
-    address: &'a str,
-    role: &'a str,
-    color: &'static str,
-    lag: Option<u64>,
-    silent_ms: Option<u64>,
-    free_bytes: Option<u64>,
-    release: &'a str,
-}
-
-#[derive(Serialize)]
-pub(crate) struct VolumeJson<'a> {
-    number: u32,
-    path: &'a str,
-    state: &'a str,
-    color: &'static str,
-    leader: Option<&'a str>,
-    silent_ms: Option<u64>,
-    version: Option<u64>,
-    files: Option<u64>,
-    directories: Option<u64>,
-    chunks: Option<u64>,
-    spare_masters: Option<u32>,
-    backup_at_ms: Option<u64>,
-    masters: Vec<MasterJson<'a>>,
-}
-
-pub(crate) fn volume_as_json<'a>(volume: &'a VolumeOverview) -> VolumeJson<'a> {
-    let master = |master: &'a MasterOverview| MasterJson {
-        name: &master.name,
-        address: &master.address,
-        role: &master.role,
-        color: master.color().name(),
-        lag: master.lag,
-        silent_ms: master.silent_ms,
-        free_bytes: master.free_bytes,
-        release: &master.release,
-    };
-    // A volume that has not answered this leader has no masters and no figures.
-    let known = |figure: u64| (!volume.masters.is_empty()).then_some(figure);
-    VolumeJson {
-        number: volume.number,
-        path: &volume.path,
-        state: &volume.state,
-        color: volume.color().name(),
-        leader: unless_empty(&volume.leader),
-        silent_ms: volume.silent_ms,
-        version: known(volume.version.into()),
-        files: known(volume.files),
-        directories: known(volume.directories),
-        chunks: known(volume.chunks),
-        spare_masters: volume.spare_masters,
-        backup_at_ms: volume.backup_at_ms,
-        masters: volume.masters.iter().map(master).collect(),
+    struct MasterJson<'a> from (master: &'a MasterOverview) {
+        name: &'a str = &master.name,
+        address: &'a str = &master.address,
+        role: &'a str = &master.role,
+        color: &'static str = master.color().name(),
+        lag: Option<u64> = master.lag,
+        silent_ms: Option<u64> = master.silent_ms,
+        free_bytes: Option<u64> = master.free_bytes,
+        release: &'a str = &master.release,
     }
-}
 
-#[derive(Serialize)]
-struct TrafficJson {
-    read_bytes_per_second: f64,
-    written_bytes_per_second: f64,
-    calls_per_second: f64,
-    errors_per_second: f64,
-}
-
-fn traffic_as_json(point: TrafficPoint) -> TrafficJson {
-    TrafficJson {
-        read_bytes_per_second: point.read_bytes,
-        written_bytes_per_second: point.written_bytes,
-        calls_per_second: point.calls,
-        errors_per_second: point.errors,
+    pub(crate) struct VolumeJson<'a> from (volume: &'a VolumeOverview) {
+        number: u32 = volume.number,
+        path: &'a str = &volume.path,
+        state: &'a str = &volume.state,
+        color: &'static str = volume.color().name(),
+        leader: Option<&'a str> = unless_empty(&volume.leader),
+        silent_ms: Option<u64> = volume.silent_ms,
+        version: Option<u64> = if_known(volume, volume.version.into()),
+        files: Option<u64> = if_known(volume, volume.files),
+        directories: Option<u64> = if_known(volume, volume.directories),
+        chunks: Option<u64> = if_known(volume, volume.chunks),
+        spare_masters: Option<u32> = volume.spare_masters,
+        backup_at_ms: Option<u64> = volume.backup_at_ms,
+        masters: Vec<MasterJson<'a>> = volume.masters.iter().map(MasterJson::new).collect(),
     }
-}
 
-#[derive(Serialize)]
-struct TaskJson<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    server: Option<&'a str>,
-    name: &'a str,
-    since_success_ms: Option<u64>,
-    failures: u64,
-    failures_in_a_row: u64,
-    last_error: &'a str,
-}
+    struct TrafficJson from (point: TrafficPoint) {
+        read_bytes_per_second: f64 = point.read_bytes,
+        written_bytes_per_second: f64 = point.written_bytes,
+        calls_per_second: f64 = point.calls,
+        errors_per_second: f64 = point.errors,
+    }
 
-#[derive(Serialize)]
-struct InterfaceJson<'a> {
-    kind: &'a str,
-    name: &'a str,
-    release: &'a str,
-    silent_ms: u64,
-    calls: u64,
-    errors: u64,
-}
+    struct TaskJson<'a> from (server: Option<&'a str>, task: &'a BackgroundTask) {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        server: Option<&'a str> = server,
+        name: &'a str = &task.name,
+        since_success_ms: Option<u64> = task.since_success_ms,
+        failures: u64 = task.failures,
+        failures_in_a_row: u64 = task.failures_in_a_row,
+        last_error: &'a str = &task.last_error,
+    }
 
-#[derive(Serialize)]
-pub(crate) struct OverviewJson<'a> {
-    measured_at_ms: u64,
-    color: &'static str,
-    headline: String,
-    findings: Vec<HealthCheckJson<'a>>,
-    spare_masters: Option<u32>,
-    spare_chunkservers: Option<u32>,
-    machines: u32,
-    critical_machines: Option<&'a Vec<String>>,
-    traffic: Option<TrafficJson>,
-    tasks: Vec<TaskJson<'a>>,
-    server_tasks: Vec<TaskJson<'a>>,
-    doors: Vec<InterfaceJson<'a>>,
-    lock_holders: u32,
-    lock_waits: u32,
-    backup_at_ms: Option<u64>,
-    compared_at_ms: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    volumes: Option<Vec<VolumeJson<'a>>>,
-}
+    struct InterfaceJson<'a> from (interface: &'a DoorOverview) {
+        kind: &'a str = &interface.kind,
+        name: &'a str = &interface.name,
+        release: &'a str = &interface.release,
+        silent_ms: u64 = interface.silent_ms,
+        calls: u64 = interface.calls,
+        errors: u64 = interface.errors,
+    }
 
-/// What `gfs top` prints, and what `gfs cluster status` adds to its own fields.
-pub(crate) fn overview_as_json<'a>(overview: &'a ClusterOverview) -> OverviewJson<'a> {
-    let task = |server, task: &'a BackgroundTask| TaskJson {
-        server,
-        name: &task.name,
-        since_success_ms: task.since_success_ms,
-        failures: task.failures,
-        failures_in_a_row: task.failures_in_a_row,
-        last_error: &task.last_error,
-    };
-    let interface = |interface: &'a DoorOverview| InterfaceJson {
-        kind: &interface.kind,
-        name: &interface.name,
-        release: &interface.release,
-        silent_ms: interface.silent_ms,
-        calls: interface.calls,
-        errors: interface.errors,
-    };
-    OverviewJson {
-        measured_at_ms: overview.measured_at_ms,
-        color: overview.color().name(),
-        headline: overview.headline(),
-        findings: overview.findings.iter().map(health_check_as_json).collect(),
-        spare_masters: overview.spare_masters,
-        spare_chunkservers: overview.spare_chunkservers,
-        machines: overview.machines,
-        critical_machines: overview.machines_checked.then_some(&overview.critical_machines),
-        traffic: overview.traffic.map(traffic_as_json),
-        tasks: overview.tasks.iter().map(|it| task(None, it)).collect(),
-        server_tasks: overview
+    /// What `gfs top` prints, and what `gfs cluster status` adds to its own fields.
+    pub(crate) struct OverviewJson<'a> from (overview: &'a ClusterOverview) {
+        measured_at_ms: u64 = overview.measured_at_ms,
+        color: &'static str = overview.color().name(),
+        headline: String = overview.headline(),
+        findings: Vec<HealthCheckJson<'a>> = overview.findings.iter().map(HealthCheckJson::new).collect(),
+        spare_masters: Option<u32> = overview.spare_masters,
+        spare_chunkservers: Option<u32> = overview.spare_chunkservers,
+        machines: u32 = overview.machines,
+        critical_machines: Option<&'a Vec<String>> =
+            overview.machines_checked.then_some(&overview.critical_machines),
+        traffic: Option<TrafficJson> = overview.traffic.map(TrafficJson::new),
+        tasks: Vec<TaskJson<'a>> = overview.tasks.iter().map(|task| TaskJson::new(None, task)).collect(),
+        server_tasks: Vec<TaskJson<'a>> = overview
             .server_tasks
             .iter()
-            .flat_map(|of| of.tasks.iter().map(move |it| task(Some(of.server.as_str()), it)))
+            .flat_map(|of| of.tasks.iter().map(|task| TaskJson::new(Some(&of.server), task)))
             .collect(),
-        doors: overview.doors.iter().map(interface).collect(),
-        lock_holders: overview.lock_holders,
-        lock_waits: overview.lock_waits,
-        backup_at_ms: overview.backup_at_ms,
-        compared_at_ms: overview.compared_at_ms,
-        volumes: (!overview.volumes.is_empty())
-            .then(|| overview.volumes.iter().map(volume_as_json).collect::<Vec<_>>()),
+        doors: Vec<InterfaceJson<'a>> = overview.doors.iter().map(InterfaceJson::new).collect(),
+        lock_holders: u32 = overview.lock_holders,
+        lock_waits: u32 = overview.lock_waits,
+        backup_at_ms: Option<u64> = overview.backup_at_ms,
+        compared_at_ms: Option<u64> = overview.compared_at_ms,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        volumes: Option<Vec<VolumeJson<'a>>> =
+            (!overview.volumes.is_empty()).then(|| overview.volumes.iter().map(VolumeJson::new).collect()),
     }
+}
+
+/// A volume that has not answered this leader has no masters and no figures.
+fn if_known(volume: &VolumeOverview, figure: u64) -> Option<u64> {
+    (!volume.masters.is_empty()).then_some(figure)
 }
 
 /// `gfs cluster status --since`
 pub(crate) fn print_changes(changes: &[FindingChange], age: Duration, json: bool) -> Result<()> {
     for (at_ms, finding) in changes.iter().filter_map(|change| Some((change.at_ms, change.finding.as_ref()?)))
     {
-        let value = HealthCheckJson { at_ms: Some(at_ms), ..health_check_as_json(finding) };
+        let value = HealthCheckJson { at_ms: Some(at_ms), ..HealthCheckJson::new(finding) };
         let word = if finding.color() == Color::Green { "over" } else { finding.color().word() };
         let text = format!("{}  {word:<8} {}", show_date_from_ms(at_ms), escape_controls(&finding.text));
         print_value(json, &value, || Line { text, color: Some(finding.color()) }.painted())?;

@@ -23,10 +23,10 @@ use crate::config;
 use crate::connection::master_certificate;
 use crate::connection::quorum_advice;
 use crate::connection::session::{Session, run_connected};
-use crate::exit::{self, ErrorWithAdvice, failed_with};
+use crate::exit::{self, failed_with};
 use crate::files::remote_path::normalize_path;
 use crate::listeners::listen_as_server;
-use crate::output::json::to_millis;
+use crate::output::json::{json_structs, to_millis};
 use crate::output::results::ClusterResult;
 use crate::output::{print_json, print_line, print_value};
 use crate::process::shared_directory::make_private_if_unused;
@@ -110,7 +110,7 @@ async fn list(session: &Session, args: &MasterList) -> Result<()> {
 fn print_group(session: &Session, details: &ClusterDetails, volume: Option<&str>) -> Result<()> {
     let widths = ColumnWidths::fitting_masters(&details.status.masters);
     for master in &details.status.masters {
-        session.print(&as_json(details, master, volume), || as_text(details, master, widths))?;
+        session.print(&MasterJson::new(details, master, volume), || as_text(details, master, widths))?;
     }
     if !session.json {
         describe_shared_names(details).iter().try_for_each(|line| print_line(line))?;
@@ -142,38 +142,20 @@ pub(crate) fn describe_lag(details: &ClusterDetails, master: &MasterStatus) -> S
     }
 }
 
-#[derive(Serialize)]
-struct MasterJson<'a> {
-    master: u64,
-    #[serde(flatten)]
-    listed: ListedMaster,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    volume: Option<&'a str>,
-    role: &'static str,
-    votes: bool,
-    lag: Option<u64>,
-    silent_ms: Option<u64>,
-    free_bytes: Option<u64>,
-    release: Option<&'a str>,
-    name: String,
-}
-
-fn as_json<'a>(
-    details: &'a ClusterDetails,
-    master: &'a MasterStatus,
-    volume: Option<&'a str>,
-) -> MasterJson<'a> {
-    MasterJson {
-        master: master.id,
-        listed: ListedMaster { address: master.address.clone() },
-        volume,
-        role: role_name(details, master),
-        votes: master.voter,
-        lag: master.lag,
-        silent_ms: details.silence_of(master.id).and_then(to_millis),
-        free_bytes: master.free_bytes,
-        release: details.release_of_master(master.id),
-        name: MasterId::from_raw(master.id).name().to_string(),
+json_structs! {
+    struct MasterJson<'a> from (details: &'a ClusterDetails, master: &MasterStatus, volume: Option<&'a str>) {
+        master: u64 = master.id,
+        #[serde(flatten)]
+        listed: ListedMaster = ListedMaster { address: master.address.clone() },
+        #[serde(skip_serializing_if = "Option::is_none")]
+        volume: Option<&'a str> = volume,
+        role: &'static str = role_name(details, master),
+        votes: bool = master.voter,
+        lag: Option<u64> = master.lag,
+        silent_ms: Option<u64> = details.silence_of(master.id).and_then(to_millis),
+        free_bytes: Option<u64> = master.free_bytes,
+        release: Option<&'a str> = details.release_of_master(master.id),
+        name: String = MasterId::from_raw(master.id).name().to_string(),
     }
 }
 
@@ -352,7 +334,7 @@ async fn recover(top: &TopSettings, args: &MasterRecover) -> Result<()> {
         return Err(exit::error_with_advice(exit::OTHER, what, step));
     }
     let is_json = args.json || top.json;
-    print_value(is_json, &survivor_as_json(&survivor, args.give_up), || survivor_as_text(&survivor))?;
+    print_value(is_json, &SurvivorJson::new(&survivor, args.give_up), || survivor_as_text(&survivor))?;
     if !args.give_up {
         if !is_json {
             print_line("nothing was changed: add --give-up to make this master the only one")?;
@@ -375,35 +357,20 @@ fn other_members(survivor: &StoppedMaster) -> impl Iterator<Item = &raft::Member
     survivor.members.iter().filter(|member| member.id != survivor.id)
 }
 
-#[derive(Serialize)]
-struct MemberJson<'a> {
-    master: u64,
-    address: &'a str,
-}
+json_structs! {
+    struct MemberJson<'a> from (member: &'a raft::Member) {
+        master: u64 = member.id.raw(),
+        address: &'a str = &member.address,
+    }
 
-#[derive(Serialize)]
-struct SurvivorJson<'a> {
-    cluster: String,
-    master: u64,
-    term: u64,
-    entry: u64,
-    date_ms: u64,
-    given_up: Vec<MemberJson<'a>>,
-    recovered: bool,
-}
-
-fn survivor_as_json(survivor: &StoppedMaster, recovered: bool) -> SurvivorJson<'_> {
-    let (term, entry) = survivor.last;
-    let others = other_members(survivor)
-        .map(|member| MemberJson { master: member.id.raw(), address: &member.address });
-    SurvivorJson {
-        cluster: survivor.cluster.to_string(),
-        master: survivor.id.raw(),
-        term,
-        entry: entry.raw(),
-        date_ms: survivor.date.raw(),
-        given_up: others.collect(),
-        recovered,
+    struct SurvivorJson<'a> from (survivor: &'a StoppedMaster, recovered: bool) {
+        cluster: String = survivor.cluster.to_string(),
+        master: u64 = survivor.id.raw(),
+        term: u64 = survivor.last.0,
+        entry: u64 = survivor.last.1.raw(),
+        date_ms: u64 = survivor.date.raw(),
+        given_up: Vec<MemberJson<'a>> = other_members(survivor).map(MemberJson::new).collect(),
+        recovered: bool = recovered,
     }
 }
 

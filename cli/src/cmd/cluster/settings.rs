@@ -1,7 +1,5 @@
 //! `gfs cluster set`
 
-use std::time::Duration;
-
 use anyhow::Result;
 use gfs_proto::text::{show_bytes, show_rough_duration};
 

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use gfs_client::ServerStatus;
-use gfs_client::fs::SpaceUsage;
+use gfs_client::fs::{SpaceHolder, SpaceUsage};
 use gfs_proto::text::{escape_controls, show_bytes, show_rough_duration};
-use serde::Serialize;
+
+use crate::output::json::json_structs;
 
 /// An older count is shown with its age.
 const FRESH_MS: u64 = 5000;
@@ -22,34 +23,20 @@ fn overhead_bytes(usage: &SpaceUsage, servers: &[ServerStatus]) -> u64 {
         .fold(used, u64::saturating_sub)
 }
 
-#[derive(Serialize)]
-struct HolderJson<'a> {
-    name: &'a str,
-    bytes: u64,
-}
+json_structs! {
+    struct HolderJson<'a> from (holder: &'a SpaceHolder) {
+        name: &'a str = &holder.name,
+        bytes: u64 = holder.bytes,
+    }
 
-#[derive(Serialize)]
-pub(super) struct UsageJson<'a> {
-    age_ms: Option<u64>,
-    file_bytes: Option<u64>,
-    version_bytes: Option<u64>,
-    trash_bytes: Option<u64>,
-    waiting_bytes: Option<u64>,
-    overhead_bytes: Option<u64>,
-    holders: Vec<HolderJson<'a>>,
-}
-
-pub(super) fn as_json<'a>(usage: &'a SpaceUsage, servers: &'a [ServerStatus]) -> UsageJson<'a> {
-    let known = |bytes: u64| usage.age_ms.map(|_| bytes);
-    let holders = usage.holders.iter().map(|holder| HolderJson { name: &holder.name, bytes: holder.bytes });
-    UsageJson {
-        age_ms: usage.age_ms,
-        file_bytes: known(usage.file_bytes),
-        version_bytes: known(usage.version_bytes),
-        trash_bytes: known(usage.trash_bytes),
-        waiting_bytes: known(usage.waiting_bytes),
-        overhead_bytes: known(overhead_bytes(usage, servers)),
-        holders: holders.collect(),
+    pub(super) struct UsageJson<'a> from (usage: &'a SpaceUsage, servers: &[ServerStatus]) {
+        age_ms: Option<u64> = usage.age_ms,
+        file_bytes: Option<u64> = usage.age_ms.map(|_| usage.file_bytes),
+        version_bytes: Option<u64> = usage.age_ms.map(|_| usage.version_bytes),
+        trash_bytes: Option<u64> = usage.age_ms.map(|_| usage.trash_bytes),
+        waiting_bytes: Option<u64> = usage.age_ms.map(|_| usage.waiting_bytes),
+        overhead_bytes: Option<u64> = usage.age_ms.map(|_| overhead_bytes(usage, servers)),
+        holders: Vec<HolderJson<'a>> = usage.holders.iter().map(HolderJson::new).collect(),
     }
 }
 

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use gfs_client::{ClusterDetails, ClusterStatusReply, VolumeDetails};
+use gfs_client::fs::{AccessMode, ClusterOverview};
+use gfs_client::{ClusterDetails, ClusterStatusReply, MasterStatus, ServerStatus, Slowness, VolumeDetails};
 use gfs_output::{Chunkserver, Master};
 use gfs_proto::id::{MasterId, ServerId};
 use gfs_proto::text::{escape_controls, show_bytes, show_rough_duration};
-use serde::Serialize;
 
 use crate::args::{ClusterStatus, TopSettings};
 use crate::cmd::access::securing;
@@ -19,7 +19,7 @@ use crate::config::CommandSettings;
 use crate::connection::lost_quorum::LostQuorum;
 use crate::connection::session::{Session, run_connected};
 use crate::exit;
-use crate::output::json::to_millis;
+use crate::output::json::{json_structs, to_millis};
 
 /// The status warns if the cluster's own date, which decides when trash expires, is more than this ahead of the
 /// clocks.
@@ -44,14 +44,20 @@ pub(crate) async fn run(top: &TopSettings, args: &ClusterStatus) -> Result<()> {
     health_checks::print_changes(&changes, age, settings.json)
 }
 
-#[derive(Serialize)]
-struct StatusJson<'a> {
-    #[serde(flatten)]
-    cluster: ClusterJson<'a>,
-    #[serde(flatten)]
-    overview: health_checks::OverviewJson<'a>,
-    coding: Option<coding_totals::CodingJson<'a>>,
-    access: &'static str,
+json_structs! {
+    struct StatusJson<'a> from (
+        details: &'a ClusterDetails,
+        overview: &'a ClusterOverview,
+        mode: AccessMode,
+    ) {
+        #[serde(flatten)]
+        cluster: ClusterJson<'a> = ClusterJson::new(details),
+        #[serde(flatten)]
+        overview: health_checks::OverviewJson<'a> = health_checks::OverviewJson::new(overview),
+        coding: Option<coding_totals::CodingJson<'a>> =
+            overview.coding.as_ref().map(coding_totals::CodingJson::new),
+        access: &'static str = mode.name(),
+    }
 }
 
 async fn print_status(session: &Session, args: &ClusterStatus) -> Result<()> {
@@ -63,13 +69,7 @@ async fn print_status(session: &Session, args: &ClusterStatus) -> Result<()> {
     let mut overview = session.fs.admin().overview().await?;
     volumes::add_unreached_volumes(&mut overview, &details);
     let mode = session.fs.identity().await?.mode;
-    let value = StatusJson {
-        cluster: as_json(&details),
-        overview: health_checks::overview_as_json(&overview),
-        coding: overview.coding.as_ref().map(coding_totals::as_json),
-        access: mode.name(),
-    };
-    session.print(&value, || {
+    session.print(&StatusJson::new(&details, &overview, mode), || {
         let mut lines = vec![as_text(&details)];
         lines.extend(overview.coding.as_ref().map(coding_totals::as_text));
         lines.extend(list_and_end::describe_counts(&overview));
@@ -90,127 +90,81 @@ fn describe_balancing(details: &ClusterDetails) -> Option<String> {
     Some(format!("{bytes} move to emptier chunkservers{}", time.unwrap_or_default()))
 }
 
-#[derive(Serialize)]
-pub(crate) struct MasterJson<'a> {
-    #[serde(flatten)]
-    master: Master,
-    free_bytes: Option<u64>,
-    silent_ms: Option<u64>,
-    release: Option<&'a str>,
-    name: String,
-}
-
-#[derive(Serialize)]
-pub(crate) struct ChunkserverJson<'a> {
-    #[serde(flatten)]
-    pub(crate) server: Chunkserver,
-    #[serde(flatten)]
-    space: df::SpaceJson<'a>,
-    reserved_bytes: Option<u64>,
-    release: Option<&'a str>,
-    unreachable: Option<&'a str>,
-    slow: Option<SlownessJson>,
-}
-
-#[derive(Serialize)]
-struct SlownessJson {
-    write_ms: Option<u64>,
-    others_ms: Option<u64>,
-}
-
-#[derive(Serialize)]
-pub(crate) struct ClusterJson<'a> {
-    #[serde(flatten)]
-    pub(crate) core: gfs_output::ClusterStatus<MasterJson<'a>, ChunkserverJson<'a>>,
-    leader: &'a str,
-    term: u64,
-    rev: u64,
-    chunk_bytes: u64,
-    files: u64,
-    directories: u64,
-    trash_entries: u64,
-    /// Null until the leader has added up the sizes of the entries in the trash.
-    trash_bytes: Option<u64>,
-    old_versions: u64,
-    old_version_bytes: u64,
-    locked_directories: u64,
-    date_ahead_ms: Option<u64>,
-    chunks: u64,
-    /// Null until the leader has counted the chunks: a zero would mean "all is well".
-    chunks_without_replica: Option<u64>,
-    chunks_misplaced: Option<u64>,
-    chunks_without_place: Option<u64>,
-    repair_bytes_per_second: Option<u64>,
-    /// Null if the chunkservers are equally full.
-    uneven_bytes: Option<u64>,
-    uneven_ms: Option<u64>,
-}
-
-pub(crate) fn as_json(details: &ClusterDetails) -> ClusterJson<'_> {
-    let status = &details.status;
-    let masters = status.masters.iter().map(|master| MasterJson {
-        master: Master {
+json_structs! {
+    pub(crate) struct MasterJson<'a> from (details: &'a ClusterDetails, master: &MasterStatus) {
+        #[serde(flatten)]
+        master: Master = Master {
             id: master.id,
             address: master.address.clone(),
             role: if master.voter { "master" } else { "shadow" }.to_owned(),
-            leader: master.address == status.leader,
+            leader: master.address == details.status.leader,
             lag: master.lag,
         },
-        free_bytes: master.free_bytes,
-        silent_ms: details.silence_of(master.id).and_then(to_millis),
-        release: details.release_of_master(master.id),
-        name: MasterId::from_raw(master.id).name().to_string(),
-    });
-    let servers = status.servers.iter().map(|server| {
-        let (id, disks) = (server.id, details.disks_of(server.id));
-        ChunkserverJson {
-            server: Chunkserver {
-                draining: details.drain_of(id).is_some(),
-                chunks_left: details.drain_of(id).and_then(|drain| drain.chunks_left),
-                drain_waits_for: details.drain_waits_for(id).map(str::to_owned),
-                maintenance_ms: details.maintenance_of(id).and_then(to_millis),
-                ..df::chunkserver_as_json(server)
-            },
-            space: df::space_as_json(server, disks),
-            reserved_bytes: df::reserved_bytes(disks),
-            release: details.release_of_server(id),
-            unreachable: details.unreachable(id),
-            slow: details.slowness_of(id).map(|slow| SlownessJson {
-                write_ms: to_millis(slow.own),
-                others_ms: to_millis(slow.others),
-            }),
-        }
-    });
-    ClusterJson {
-        core: gfs_output::ClusterStatus {
-            cluster: status.cluster.clone(),
-            masters: masters.collect(),
-            chunkservers: servers.collect(),
-            chunks_below_goal: status.counted.then_some(status.chunks_below_goal),
-            min_replicas: details.min_replicas,
-            version: details.version,
-            version_known: details.version_known,
-            version_held: details.version_held,
+        free_bytes: Option<u64> = master.free_bytes,
+        silent_ms: Option<u64> = details.silence_of(master.id).and_then(to_millis),
+        release: Option<&'a str> = details.release_of_master(master.id),
+        name: String = MasterId::from_raw(master.id).name().to_string(),
+    }
+
+    pub(crate) struct ChunkserverJson<'a> from (details: &'a ClusterDetails, server: &'a ServerStatus) {
+        #[serde(flatten)]
+        pub(crate) server: Chunkserver = Chunkserver {
+            draining: details.drain_of(server.id).is_some(),
+            chunks_left: details.drain_of(server.id).and_then(|drain| drain.chunks_left),
+            drain_waits_for: details.drain_waits_for(server.id).map(str::to_owned),
+            maintenance_ms: details.maintenance_of(server.id).and_then(to_millis),
+            ..df::chunkserver_as_json(server)
         },
-        leader: &status.leader,
-        term: status.term,
-        rev: status.rev,
-        chunk_bytes: status.chunk_bytes,
-        files: status.files,
-        directories: status.directories,
-        trash_entries: details.trash_entries,
-        trash_bytes: details.trash_bytes,
-        old_versions: details.old_versions,
-        old_version_bytes: details.old_version_bytes,
-        locked_directories: details.locked_directories,
-        date_ahead_ms: to_millis(details.date_ahead),
-        chunks: status.chunks,
-        chunks_without_replica: status.counted.then_some(status.chunks_without_replica),
-        chunks_misplaced: status.counted.then_some(details.chunks_misplaced),
-        chunks_without_place: status.counted.then_some(details.chunks_without_place),
-        repair_bytes_per_second: details.repair_rate,
-        uneven_bytes: details.uneven.map(|uneven| uneven.left_bytes),
-        uneven_ms: details.uneven.and_then(|uneven| uneven.left_time).and_then(to_millis),
+        #[serde(flatten)]
+        space: df::SpaceJson<'a> = df::SpaceJson::new(server, details.disks_of(server.id)),
+        reserved_bytes: Option<u64> = df::reserved_bytes(details.disks_of(server.id)),
+        release: Option<&'a str> = details.release_of_server(server.id),
+        unreachable: Option<&'a str> = details.unreachable(server.id),
+        slow: Option<SlownessJson> = details.slowness_of(server.id).map(SlownessJson::new),
+    }
+
+    struct SlownessJson from (slow: Slowness) {
+        write_ms: Option<u64> = to_millis(slow.own),
+        others_ms: Option<u64> = to_millis(slow.others),
+    }
+
+    pub(crate) struct ClusterJson<'a> from (details: &'a ClusterDetails) {
+        #[serde(flatten)]
+        pub(crate) core: gfs_output::ClusterStatus<MasterJson<'a>, ChunkserverJson<'a>> =
+            gfs_output::ClusterStatus {
+                cluster: details.status.cluster.clone(),
+                masters: details.status.masters.iter().map(|it| MasterJson::new(details, it)).collect(),
+                chunkservers:
+                    details.status.servers.iter().map(|it| ChunkserverJson::new(details, it)).collect(),
+                chunks_below_goal: details.status.counted.then_some(details.status.chunks_below_goal),
+                min_replicas: details.min_replicas,
+                version: details.version,
+                version_known: details.version_known,
+                version_held: details.version_held,
+            },
+        leader: &'a str = &details.status.leader,
+        term: u64 = details.status.term,
+        rev: u64 = details.status.rev,
+        chunk_bytes: u64 = details.status.chunk_bytes,
+        files: u64 = details.status.files,
+        directories: u64 = details.status.directories,
+        trash_entries: u64 = details.trash_entries,
+        /// Null until the leader has added up the sizes of the entries in the trash.
+        trash_bytes: Option<u64> = details.trash_bytes,
+        old_versions: u64 = details.old_versions,
+        old_version_bytes: u64 = details.old_version_bytes,
+        locked_directories: u64 = details.locked_directories,
+        date_ahead_ms: Option<u64> = to_millis(details.date_ahead),
+        chunks: u64 = details.status.chunks,
+        /// Null until the leader has counted the chunks: a zero would mean "all is well".
+        chunks_without_replica: Option<u64> =
+            details.status.counted.then_some(details.status.chunks_without_replica),
+        chunks_misplaced: Option<u64> = details.status.counted.then_some(details.chunks_misplaced),
+        chunks_without_place: Option<u64> = details.status.counted.then_some(details.chunks_without_place),
+        repair_bytes_per_second: Option<u64> = details.repair_rate,
+        /// Null if the chunkservers are equally full.
+        uneven_bytes: Option<u64> = details.uneven.map(|uneven| uneven.left_bytes),
+        uneven_ms: Option<u64> = details.uneven.and_then(|uneven| uneven.left_time).and_then(to_millis),
     }
 }
 
@@ -396,7 +350,7 @@ fn describe_old_versions(details: &ClusterDetails) -> Vec<String> {
 mod tests {
     use std::time::Duration;
 
-    use gfs_client::{Disk, Drain, MasterStatus, ServerStatus, Slowness, Uneven};
+    use gfs_client::{Disk, Drain, Uneven};
     use serde_json::{Value, json};
 
     use super::*;
@@ -409,7 +363,7 @@ mod tests {
         let details = ClusterDetails::from(status);
         let text = as_text(&details);
         assert!(text.contains(" not heard from ") && text.contains(" down for 7 s "), "{text}");
-        let json = json!(as_json(&details));
+        let json = json!(ClusterJson::new(&details));
         let silent = |at: usize| json["chunkservers"][at]["last_heartbeat_ms"].clone();
         assert_eq!((silent(0), silent(1)), (Value::Null, 7000.into()));
     }
@@ -431,15 +385,15 @@ mod tests {
         let mut details = ClusterDetails::from(ClusterStatusReply { masters, ..Default::default() });
         let text = as_text(&details);
         assert!(!text.contains("cluster version") && text.contains("older release"), "{text}");
-        assert_eq!(json!(as_json(&details))["version"], Value::Null);
+        assert_eq!(json!(ClusterJson::new(&details))["version"], Value::Null);
 
         details.master_releases = vec![(MasterId::from_raw(1), "0.3.0 (a1b2c3d)".to_owned())];
         (details.version, details.version_known, details.version_held) = (Some(1), Some(2), Some(false));
         let text = as_text(&details);
         assert!(text.contains("cluster version 1 (2 when all masters and shadows are upgraded)"), "{text}");
         assert!(text.contains("0.3.0 (a1b2c3d)"), "{text}");
-        assert_eq!(json!(as_json(&details))["masters"][0]["release"], "0.3.0 (a1b2c3d)");
-        assert_eq!(json!(as_json(&details))["masters"][1]["release"], Value::Null);
+        assert_eq!(json!(ClusterJson::new(&details))["masters"][0]["release"], "0.3.0 (a1b2c3d)");
+        assert_eq!(json!(ClusterJson::new(&details))["masters"][1]["release"], Value::Null);
         details.version_held = Some(true);
         assert!(as_text(&details).contains("--hold-version false"));
     }
@@ -548,7 +502,7 @@ mod tests {
             .collect();
         assert!(columns[0].is_some() && columns[0] == columns[1], "{text}");
         assert!(text.contains("  m-3475 a-machine") && !text.contains("1963621713475"), "{text}");
-        let master = &json!(as_json(&details))["masters"][1];
+        let master = &json!(ClusterJson::new(&details))["masters"][1];
         assert_eq!((&master["id"], &master["name"]), (&json!(1_963_621_713_475_u64), &json!("m-3475")));
     }
 

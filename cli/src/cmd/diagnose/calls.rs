@@ -7,12 +7,11 @@ use gfs_proto::call_log::{CallRecord, MergedRecords, messages_as_json};
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::text::escape_controls;
 use gfs_proto::trace::TraceId;
-use serde::Serialize;
 use serde_json::Value;
 
 use crate::args::{Calls, TopSettings};
 use crate::exit::{print_to_stderr, usage_error};
-use crate::output::json::unless_empty;
+use crate::output::json::{json_structs, unless_empty};
 use crate::output::print_value;
 use crate::values::date::show_date_from_ms;
 
@@ -27,7 +26,9 @@ pub(crate) fn run(top: &TopSettings, args: &Calls) -> Result<()> {
         }
         let messages = messages_as_json(&record);
         if is_wanted(args, &record, &messages) {
-            print_value(args.json || top.json, &to_json(&record, &messages), || to_text(&record, &messages))?;
+            let [request, reply] = &messages;
+            let json = CallJson::new(&record, request, reply);
+            print_value(args.json || top.json, &json, || to_text(&record, &messages))?;
         }
     }
     if !has_records && records.gaps().damaged_bytes > 0 {
@@ -71,52 +72,28 @@ fn has_field(message: &Value, name: &str, value: &Value) -> bool {
     }
 }
 
-#[derive(Serialize)]
-struct HeadJson {
-    handle: u64,
-    version: u64,
-    offset: u32,
-}
+json_structs! {
+    struct HeadJson from (record: &CallRecord) {
+        handle: u64 = record.handle,
+        version: u64 = record.version,
+        offset: u32 = record.offset,
+    }
 
-#[derive(Serialize)]
-struct CallJson<'a> {
-    began_us: u64,
-    took_us: u64,
-    server: &'a str,
-    peer: &'a str,
-    user: Option<&'a str>,
-    trail: Option<TraceId>,
-    call: &'a str,
-    head: Option<HeadJson>,
-    request: &'a Value,
-    reply: &'a Value,
-    request_bytes: u64,
-    reply_bytes: u64,
-    error: Option<&'a str>,
-    error_text: Option<&'a str>,
-}
-
-fn to_json<'a>(record: &'a CallRecord, [request, reply]: &'a [Value; 2]) -> CallJson<'a> {
-    let head = (record.handle > 0).then_some(HeadJson {
-        handle: record.handle,
-        version: record.version,
-        offset: record.offset,
-    });
-    CallJson {
-        began_us: record.began_us,
-        took_us: record.took_us,
-        server: &record.server,
-        peer: &record.peer,
-        user: unless_empty(&record.user),
-        trail: TraceId::from_raw(record.trail),
-        call: &record.call,
-        head,
-        request,
-        reply,
-        request_bytes: record.request_bytes,
-        reply_bytes: record.reply_bytes,
-        error: unless_empty(&record.error),
-        error_text: unless_empty(&record.error_text),
+    struct CallJson<'a> from (record: &'a CallRecord, request: &'a Value, reply: &'a Value) {
+        began_us: u64 = record.began_us,
+        took_us: u64 = record.took_us,
+        server: &'a str = &record.server,
+        peer: &'a str = &record.peer,
+        user: Option<&'a str> = unless_empty(&record.user),
+        trail: Option<TraceId> = TraceId::from_raw(record.trail),
+        call: &'a str = &record.call,
+        head: Option<HeadJson> = (record.handle > 0).then(|| HeadJson::new(record)),
+        request: &'a Value = request,
+        reply: &'a Value = reply,
+        request_bytes: u64 = record.request_bytes,
+        reply_bytes: u64 = record.reply_bytes,
+        error: Option<&'a str> = unless_empty(&record.error),
+        error_text: Option<&'a str> = unless_empty(&record.error_text),
     }
 }
 

@@ -41,7 +41,7 @@ pub(crate) async fn run(session: &Session, args: &Explain) -> Result<()> {
     } else {
         progress.say(&format!("{path}: not a regular file, so only the masters store it"))?;
     }
-    session.print(&progress.summary.to_json(), || progress.summary.to_text(args.all))
+    session.print(&summary::SummaryJson::new(&progress.summary), || progress.summary.to_text(args.all))
 }
 
 impl Progress<'_> {
@@ -65,7 +65,7 @@ impl Progress<'_> {
             self.summary.add_page(&page, &prefix);
             for chunk in &page.chunks {
                 if self.session.json && (self.lists_all || label.is_none() || !chunk.problem.is_empty()) {
-                    print_json(&summary::chunk_to_json(path, chunk))?;
+                    print_json(&summary::ChunkJson::new(path, chunk))?;
                 } else if self.lists_all || (label.is_none() && chunk.index < CHUNKS_LISTED) {
                     self.say(&format!(
                         "  {prefix}#{} c{}: {}",

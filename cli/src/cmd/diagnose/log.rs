@@ -7,23 +7,25 @@ use futures::StreamExt;
 use gfs_client::fs::{ProcessReport, ServerProcess};
 use gfs_proto::process::LogFilter;
 use gfs_proto::text::{escape_controls, show_rough_duration};
-use serde::Serialize;
 
 use super::{SERVERS_AT_A_TIME, describe_silence};
 use crate::args::Log;
 use crate::connection::session::Session;
 use crate::exit::{self, PartialFailure, error_with_advice};
+use crate::output::json::{json_structs, unless_empty};
 
-#[derive(Serialize)]
-struct FilterJson<'a> {
-    server: &'a str,
-    address: &'a str,
-    filter: Option<&'a String>,
-    added: Option<&'a String>,
-    added_for_ms: Option<u64>,
-    error: Option<&'a String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    volume: Option<&'a str>,
+json_structs! {
+    struct FilterJson<'a> from (process: &'a ServerProcess, answer: Result<&'a ProcessReport, &'a String>) {
+        server: &'a str = &process.id,
+        address: &'a str = &process.address,
+        filter: Option<&'a String> = answer.ok().map(|report| &report.usual_filter),
+        added: Option<&'a str> = answer.ok().and_then(|report| unless_empty(&report.added_filter)),
+        added_for_ms: Option<u64> =
+            answer.ok().filter(|report| !report.added_filter.is_empty()).map(|report| report.added_for_ms),
+        error: Option<&'a String> = answer.err(),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        volume: Option<&'a str> = process.volume(),
+    }
 }
 
 pub(crate) async fn run(session: &Session, args: &Log) -> Result<()> {
@@ -41,17 +43,7 @@ pub(crate) async fn run(session: &Session, args: &Log) -> Result<()> {
     while let Some((process, answer)) = answers.next().await {
         let answer = answer.map_err(|error| describe_silence(&error));
         failed += u64::from(answer.is_err());
-        let report = answer.as_ref().ok();
-        let added = report.filter(|report| !report.added_filter.is_empty());
-        let json = FilterJson {
-            server: &process.id,
-            address: &process.address,
-            filter: report.map(|report| &report.usual_filter),
-            added: added.map(|report| &report.added_filter),
-            added_for_ms: added.map(|report| report.added_for_ms),
-            error: answer.as_ref().err(),
-            volume: process.volume(),
-        };
+        let json = FilterJson::new(process, answer.as_ref());
         let volume = process.volume().map(|path| format!(" (volume {path})")).unwrap_or_default();
         let state = answer.as_ref().map_or_else(|why| format!("no answer: {why}"), describe_filter);
         session.print(&json, || {

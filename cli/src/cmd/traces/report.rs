@@ -6,11 +6,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use gfs_client::fs::{TraceId, TrailNote, TrailNotes};
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::text::{escape_controls, show_bytes, show_precise_duration, show_rough_duration};
-use serde::Serialize;
 
 use super::operation::{CALLER_LEFT, Cause, Operation, SLOW_US, Share, shares_of};
 use super::verdict::place_name;
-use crate::output::json::unless_empty;
+use crate::output::json::{json_structs, unless_empty};
 use crate::output::table;
 
 /// The text about one operation lists at most this many calls: the failed and the slowest ones.
@@ -121,82 +120,50 @@ pub(super) fn explain(operation: &Operation, found: &TrailNotes) -> String {
     lines.iter().map(|line| escape_controls(line)).collect::<Vec<_>>().join("\n")
 }
 
-#[derive(Serialize)]
-struct ShareJson {
-    place: &'static str,
-    at: String,
-    peer: Option<String>,
-    time_us: u64,
-}
-
-fn share_json(share: &Share) -> ShareJson {
-    ShareJson {
-        place: place_name(share.place),
-        at: share.at.clone(),
-        peer: unless_empty(&share.peer).map(str::to_owned),
-        time_us: share.time_us,
+json_structs! {
+    struct ShareJson from (share: &Share) {
+        place: &'static str = place_name(share.place),
+        at: String = share.at.clone(),
+        peer: Option<String> = unless_empty(&share.peer).map(str::to_owned),
+        time_us: u64 = share.time_us,
     }
-}
 
-#[derive(Serialize)]
-struct SpanJson<'a> {
-    by: &'a str,
-    call: &'a str,
-    began_us: u64,
-    took_us: u64,
-    error: Option<&'a str>,
-    chunk: Option<u64>,
-    bytes: u64,
-    index: Option<u64>,
-    spent: Vec<ShareJson>,
-}
-
-fn span_json(span: &TrailNote) -> SpanJson<'_> {
-    let number = |number: u64| Some(number).filter(|number| *number > 0);
-    SpanJson {
-        by: &span.by,
-        call: &span.call,
-        began_us: span.began_us,
-        took_us: span.took_us,
-        error: unless_empty(&span.error),
-        chunk: number(span.chunk),
-        bytes: span.bytes,
-        index: number(span.index),
-        spent: shares_of(span).iter().map(share_json).collect(),
+    struct SpanJson<'a> from (span: &'a TrailNote) {
+        by: &'a str = &span.by,
+        call: &'a str = &span.call,
+        began_us: u64 = span.began_us,
+        took_us: u64 = span.took_us,
+        error: Option<&'a str> = unless_empty(&span.error),
+        chunk: Option<u64> = (span.chunk > 0).then_some(span.chunk),
+        bytes: u64 = span.bytes,
+        index: Option<u64> = (span.index > 0).then_some(span.index),
+        spent: Vec<ShareJson> = shares_of(span).iter().map(ShareJson::new).collect(),
     }
-}
 
-#[derive(Serialize)]
-pub(super) struct OperationJson<'a> {
-    #[serde(flatten)]
-    main: SpanJson<'a>,
-    trail: TraceId,
-    told_by_client: bool,
-    failed: bool,
-    cause: Option<ShareJson>,
-    common_end: Option<String>,
-    verdict: Option<String>,
-    next_step: Option<String>,
-    calls: Vec<SpanJson<'a>>,
-}
-
-pub(super) fn to_json<'a>(operation: &'a Operation, found: &'a TrailNotes) -> OperationJson<'a> {
-    let cause = operation.cause();
-    let calls = operation.spans.iter().filter(|span| !span.is_operation);
-    OperationJson {
-        main: SpanJson {
-            spent: operation.shares().iter().map(share_json).collect(),
-            ..span_json(&operation.main)
+    pub(super) struct OperationJson<'a> from (
+        operation: &'a Operation,
+        cause: Option<Cause>,
+        found: &TrailNotes,
+    ) {
+        #[serde(flatten)]
+        main: SpanJson<'a> = SpanJson {
+            spent: operation.shares().iter().map(ShareJson::new).collect(),
+            ..SpanJson::new(&operation.main)
         },
-        trail: operation.trace_id,
-        told_by_client: operation.main.is_operation,
-        failed: operation.main.is_fault,
-        cause: cause.as_ref().map(|cause| share_json(&cause.share)),
-        common_end: cause.as_ref().and_then(|cause| cause.common_end.clone()),
-        verdict: cause.as_ref().map(|cause| cause.verdict(&found.older)),
-        next_step: cause.as_ref().map(Cause::next_step),
-        calls: calls.map(span_json).collect(),
+        trail: TraceId = operation.trace_id,
+        told_by_client: bool = operation.main.is_operation,
+        failed: bool = operation.main.is_fault,
+        cause: Option<ShareJson> = cause.as_ref().map(|cause| ShareJson::new(&cause.share)),
+        common_end: Option<String> = cause.as_ref().and_then(|cause| cause.common_end.clone()),
+        verdict: Option<String> = cause.as_ref().map(|cause| cause.verdict(&found.older)),
+        next_step: Option<String> = cause.as_ref().map(Cause::next_step),
+        calls: Vec<SpanJson<'a>> =
+            operation.spans.iter().filter(|span| !span.is_operation).map(SpanJson::new).collect(),
     }
+}
+
+pub(super) fn to_json<'a>(operation: &'a Operation, found: &TrailNotes) -> OperationJson<'a> {
+    OperationJson::new(operation, operation.cause(), found)
 }
 
 /// What is missing from the spans.

@@ -4,12 +4,11 @@ use anyhow::Result;
 use gfs_client::fs::Volume;
 use gfs_proto::pb::VolumeOverview;
 use gfs_proto::text::{escape_controls, shell_quote};
-use serde::Serialize;
 
 use crate::args::VolumeList;
 use crate::cmd::cluster::volumes::describe_health;
 use crate::connection::session::Session;
-use crate::output::json::unless_empty;
+use crate::output::json::{json_structs, unless_empty};
 use crate::output::{print_json, print_line};
 
 const UNLISTED: &str = "unlisted";
@@ -31,7 +30,7 @@ pub(super) async fn run(session: &Session, _: &VolumeList) -> Result<()> {
     let rows: Vec<Row<'_>> =
         listed.chain(unlisted.iter().map(|volume| Row { volume, state: UNLISTED, seen: None })).collect();
     if session.json {
-        return rows.iter().try_for_each(|row| print_json(&row.as_json()));
+        return rows.iter().try_for_each(|row| print_json(&VolumeJson::new(row)));
     }
     if rows.is_empty() {
         return print_line("the cluster has no volumes: `gfs master create --volume PATH` makes one");
@@ -44,22 +43,23 @@ pub(super) async fn run(session: &Session, _: &VolumeList) -> Result<()> {
     rows.iter().try_for_each(|row| print_line(&row.as_text(width)))
 }
 
-#[derive(Serialize)]
-struct VolumeJson<'a> {
-    path: &'a str,
-    number: u32,
-    state: &'a str,
-    cluster: String,
-    masters: &'a [String],
-    color: Option<&'static str>,
-    leader: Option<&'a str>,
-    silent_ms: Option<u64>,
-    spare_masters: Option<u32>,
-    version: Option<u32>,
-    files: Option<u64>,
-    directories: Option<u64>,
-    chunks: Option<u64>,
-    backup_at_ms: Option<u64>,
+json_structs! {
+    struct VolumeJson<'a> from (row: &'a Row<'_>) {
+        path: &'a str = &row.volume.path,
+        number: u32 = row.volume.number,
+        state: &'a str = row.state,
+        cluster: String = row.volume.cluster.to_string(),
+        masters: &'a [String] = &row.volume.masters,
+        color: Option<&'static str> = row.seen.map(|seen| seen.color().name()),
+        leader: Option<&'a str> = row.seen.and_then(|seen| unless_empty(&seen.leader)),
+        silent_ms: Option<u64> = row.seen.and_then(|seen| seen.silent_ms),
+        spare_masters: Option<u32> = row.seen.and_then(|seen| seen.spare_masters),
+        version: Option<u32> = row.figures().map(|seen| seen.version),
+        files: Option<u64> = row.figures().map(|seen| seen.files),
+        directories: Option<u64> = row.figures().map(|seen| seen.directories),
+        chunks: Option<u64> = row.figures().map(|seen| seen.chunks),
+        backup_at_ms: Option<u64> = row.figures().and_then(|seen| seen.backup_at_ms),
+    }
 }
 
 impl Row<'_> {
@@ -70,27 +70,6 @@ impl Row<'_> {
     /// The figures of the volume's last answer, if it has given one to this leader.
     fn figures(&self) -> Option<&VolumeOverview> {
         self.seen.filter(|seen| seen.silent_ms.is_some())
-    }
-
-    fn as_json(&self) -> VolumeJson<'_> {
-        let Volume { number, path, cluster, masters, .. } = self.volume;
-        let figures = self.figures();
-        VolumeJson {
-            path,
-            number: *number,
-            state: self.state,
-            cluster: cluster.to_string(),
-            masters,
-            color: self.seen.map(|seen| seen.color().name()),
-            leader: self.seen.and_then(|seen| unless_empty(&seen.leader)),
-            silent_ms: self.seen.and_then(|seen| seen.silent_ms),
-            spare_masters: self.seen.and_then(|seen| seen.spare_masters),
-            version: figures.map(|seen| seen.version),
-            files: figures.map(|seen| seen.files),
-            directories: figures.map(|seen| seen.directories),
-            chunks: figures.map(|seen| seen.chunks),
-            backup_at_ms: figures.and_then(|seen| seen.backup_at_ms),
-        }
     }
 
     fn as_text(&self, width: usize) -> String {

@@ -9,7 +9,6 @@ use gfs_client::fs::{ClusterOverview, Color, Finding};
 use gfs_gateway::http_post::HttpTarget;
 use gfs_proto::Environment;
 use gfs_proto::pacing::ExponentialBackoff;
-use serde::Serialize;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
@@ -18,9 +17,10 @@ use super::changes::LastingChanges;
 use super::overview_source::OverviewSource;
 use super::reported_checks::ReportedChecks;
 use crate::args::{Notify, TopSettings};
-use crate::cmd::cluster::health_checks::{HealthCheckJson, health_check_as_json};
+use crate::cmd::cluster::health_checks::HealthCheckJson;
 use crate::config::CommandSettings;
 use crate::exit::{self, print_to_stderr, usage_error};
+use crate::output::json::json_structs;
 use crate::output::print_value;
 use crate::process::stop_signal::StopSignal;
 
@@ -130,16 +130,17 @@ async fn watch(
     }
 }
 
-#[derive(Serialize)]
-struct ReportJson<'a> {
-    text: &'a str,
-    cluster: &'a str,
-    at_ms: u64,
-    color: &'static str,
-    headline: String,
-    changes: Vec<HealthCheckJson<'a>>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    heartbeat: bool,
+json_structs! {
+    struct ReportJson<'a> from (overview: &'a ClusterOverview, changes: &'a [Finding], text: &'a str) {
+        text: &'a str = text,
+        cluster: &'a str = &overview.cluster,
+        at_ms: u64 = overview.measured_at_ms,
+        color: &'static str = overview.color().name(),
+        headline: String = overview.headline(),
+        changes: Vec<HealthCheckJson<'a>> = changes.iter().map(HealthCheckJson::new).collect(),
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        heartbeat: bool = false,
+    }
 }
 
 impl Report {
@@ -169,20 +170,6 @@ impl Report {
         let json =
             serde_json::to_value(ReportJson { heartbeat: true, ..ReportJson::new(overview, &[], &text) })?;
         Ok(Self { text, json, ..report })
-    }
-}
-
-impl<'a> ReportJson<'a> {
-    fn new(overview: &'a ClusterOverview, changes: &'a [Finding], text: &'a str) -> Self {
-        Self {
-            text,
-            cluster: &overview.cluster,
-            at_ms: overview.measured_at_ms,
-            color: overview.color().name(),
-            headline: overview.headline(),
-            changes: changes.iter().map(health_check_as_json).collect(),
-            heartbeat: false,
-        }
     }
 }
 

@@ -15,7 +15,7 @@ use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count, show_ro
 use super::overview_source::OverviewSource;
 use super::screen::{Picture, Screen};
 use crate::args::{Top, TopSettings};
-use crate::cmd::cluster::health_checks::{Line, describe_health_checks, overview_as_json};
+use crate::cmd::cluster::health_checks::{Line, OverviewJson, describe_health_checks};
 use crate::config::CommandSettings;
 use crate::output::{print_json, print_line};
 use crate::process::stop_signal::StopSignal;
@@ -42,7 +42,7 @@ pub(crate) async fn run(top: &TopSettings, args: &Top) -> Result<()> {
                 Picture { findings: describe_health_checks(&overview), details: describe(&overview, &curve) };
             match &screen {
                 Some(screen) => screen.show(picture)?,
-                None if is_json => print_json(&overview_as_json(&overview))?,
+                None if is_json => print_json(&OverviewJson::new(&overview))?,
                 None => {
                     let lines = picture.findings.iter().chain(&picture.details);
                     print_line(&lines.flat_map(|line| [&line.text, "\n"]).collect::<String>())?;

@@ -5,10 +5,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use gfs_client::{Disk, DiskState, ScrubStatus, ServerDisks};
 use gfs_proto::id::ServerId;
 use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
-use serde::Serialize;
 
 use crate::exit::print_to_stderr;
-use crate::output::json::to_millis;
+use crate::output::json::{json_structs, to_millis};
 
 /// Stands for a value that is unknown.
 pub(super) const UNKNOWN: &str = "-";
@@ -86,77 +85,39 @@ fn micros(time: Option<Duration>) -> Option<u64> {
     u64::try_from(time?.as_micros()).ok()
 }
 
-#[derive(Serialize)]
-struct ScrubJson {
-    period_ms: Option<u64>,
-    last_began_ms: Option<u64>,
-    last_ended_ms: Option<u64>,
-    began_ms: Option<u64>,
-    verified_bytes: u64,
-    total_bytes: u64,
-    requested: bool,
-    overdue: bool,
-}
+json_structs! {
+    struct ScrubJson from (scrub: ScrubStatus) {
+        period_ms: Option<u64> = to_millis(scrub.period),
+        last_began_ms: Option<u64> = unix_ms(scrub.last_began),
+        last_ended_ms: Option<u64> = unix_ms(scrub.last_ended),
+        began_ms: Option<u64> = unix_ms(scrub.began),
+        verified_bytes: u64 = scrub.verified_bytes,
+        total_bytes: u64 = scrub.total_bytes,
+        requested: bool = scrub.requested,
+        overdue: bool = scrub.overdue,
+    }
 
-#[derive(Serialize)]
-pub(crate) struct DiskJson<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    server: Option<u64>,
-    directory: &'a str,
-    state: &'static str,
-    failure: Option<&'a str>,
-    chunks: u64,
-    used_bytes: u64,
-    free_bytes: u64,
-    reserved_bytes: u64,
-    total_bytes: u64,
-    draining: Option<bool>,
-    failing: Option<bool>,
-    read_latency_us: Option<u64>,
-    sync_latency_us: Option<u64>,
-    io_errors: Option<u64>,
-    checksum_errors: Option<u64>,
-    damaged_replicas: Option<u64>,
-    last_error: Option<&'a String>,
-    last_error_ms: Option<u64>,
-    scrub: Option<ScrubJson>,
-}
-
-pub(crate) fn as_json(disk: &Disk) -> DiskJson<'_> {
-    let health = disk.health.as_ref();
-    let scrub = health.map(|health| {
-        let scrub = health.scrub;
-        ScrubJson {
-            period_ms: to_millis(scrub.period),
-            last_began_ms: unix_ms(scrub.last_began),
-            last_ended_ms: unix_ms(scrub.last_ended),
-            began_ms: unix_ms(scrub.began),
-            verified_bytes: scrub.verified_bytes,
-            total_bytes: scrub.total_bytes,
-            requested: scrub.requested,
-            overdue: scrub.overdue,
-        }
-    });
-    DiskJson {
-        server: None,
-        directory: &disk.directory,
-        state: disk.state().name(),
-        failure: disk.failure.as_deref(),
-        chunks: disk.chunks,
-        used_bytes: disk.used_bytes,
-        free_bytes: disk.free_bytes,
-        reserved_bytes: disk.reserved_bytes,
-        total_bytes: disk.total_bytes,
-        draining: health.map(|health| health.draining),
-        failing: health.map(|health| health.failing),
-        read_latency_us: micros(health.and_then(|health| health.read_latency)),
-        sync_latency_us: micros(health.and_then(|health| health.sync_latency)),
-        io_errors: health.map(|health| health.io_errors),
-        checksum_errors: health.map(|health| health.checksum_errors),
-        damaged_replicas: health.map(|health| health.damaged_replicas),
-        last_error: health.and_then(|health| health.last_error.as_ref()),
-        last_error_ms: unix_ms(health.and_then(|health| health.last_error_at)),
-        scrub,
+    pub(crate) struct DiskJson<'a> from (disk: &'a Disk) {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        server: Option<u64> = None,
+        directory: &'a str = &disk.directory,
+        state: &'static str = disk.state().name(),
+        failure: Option<&'a str> = disk.failure.as_deref(),
+        chunks: u64 = disk.chunks,
+        used_bytes: u64 = disk.used_bytes,
+        free_bytes: u64 = disk.free_bytes,
+        reserved_bytes: u64 = disk.reserved_bytes,
+        total_bytes: u64 = disk.total_bytes,
+        draining: Option<bool> = disk.health.as_ref().map(|health| health.draining),
+        failing: Option<bool> = disk.health.as_ref().map(|health| health.failing),
+        read_latency_us: Option<u64> = micros(disk.health.as_ref().and_then(|health| health.read_latency)),
+        sync_latency_us: Option<u64> = micros(disk.health.as_ref().and_then(|health| health.sync_latency)),
+        io_errors: Option<u64> = disk.health.as_ref().map(|health| health.io_errors),
+        checksum_errors: Option<u64> = disk.health.as_ref().map(|health| health.checksum_errors),
+        damaged_replicas: Option<u64> = disk.health.as_ref().map(|health| health.damaged_replicas),
+        last_error: Option<&'a String> = disk.health.as_ref().and_then(|health| health.last_error.as_ref()),
+        last_error_ms: Option<u64> = unix_ms(disk.health.as_ref().and_then(|health| health.last_error_at)),
+        scrub: Option<ScrubJson> = disk.health.as_ref().map(|health| ScrubJson::new(health.scrub)),
     }
 }
 
@@ -166,7 +127,7 @@ pub(super) fn json_lines(servers: &[ServerDisks]) -> impl Iterator<Item = DiskJs
         server.disks.iter().map(|disk| DiskJson {
             server: Some(server.server.raw()),
             state: state_name(server, disk),
-            ..as_json(disk)
+            ..DiskJson::new(disk)
         })
     })
 }

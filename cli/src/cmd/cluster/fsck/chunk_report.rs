@@ -8,6 +8,7 @@ use gfs_proto::text::{count_of, escape_controls};
 use serde::Serialize;
 
 use super::repair_capacity::{ServersByRoom, Shortage};
+use crate::output::json::json_structs;
 
 pub(super) struct ChunkPosition<'a> {
     pub(super) path: &'a str,
@@ -136,76 +137,42 @@ pub(super) fn command_to_accept(chunk: &CheckedChunk, best: u64) -> String {
     format!("gfs fsck --accept c{}@v{} --from s{best}{given_up}", chunk.handle, chunk.version)
 }
 
-#[derive(Serialize)]
-pub(super) struct ReplicaJson<'a> {
-    server: Option<u64>,
-    address: Option<&'a String>,
-    member: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) shard: Option<Option<u32>>,
-    state: &'static str,
-    version: u64,
-    adopted: Option<u64>,
-    length: Option<u32>,
-    mutations: Option<u64>,
-    corrupt_blocks: Option<u32>,
-    unreadable_blocks: Option<u32>,
-    sealed: Option<bool>,
-    committed_length: Option<u32>,
-}
+json_structs! {
+    pub(super) struct ReplicaJson<'a> from (replica: &'a CheckedReplica) {
+        server: Option<u64> = replica.replica.as_ref().map(|at| at.server),
+        address: Option<&'a String> = replica.replica.as_ref().map(|at| &at.address),
+        member: bool = replica.member,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub(super) shard: Option<Option<u32>> = None,
+        state: &'static str = replica_state_name(replica),
+        version: u64 = replica.inspected.map_or(replica.version, |inspected| inspected.version),
+        adopted: Option<u64> = replica.inspected.map(|inspected| inspected.adopted),
+        length: Option<u32> = replica.inspected.map(|inspected| inspected.length),
+        mutations: Option<u64> = replica.inspected.map(|inspected| inspected.serial),
+        corrupt_blocks: Option<u32> = replica.inspected.map(|inspected| inspected.corrupt_blocks),
+        unreadable_blocks: Option<u32> = replica.inspected.map(|inspected| inspected.unreadable_blocks),
+        sealed: Option<bool> = replica.inspected.map(|inspected| inspected.sealed),
+        committed_length: Option<u32> = replica.inspected.and_then(|inspected| inspected.committed_length),
+    }
 
-#[derive(Serialize)]
-pub(super) struct ChunkJson<'a> {
-    path: &'a str,
-    index: u32,
-    pub(super) handle: u64,
-    version: u64,
-    confirmed: u64,
-    goal: u32,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) code: Option<Option<Code>>,
-    health: &'static str,
-    lacks: Option<&'static str>,
-    pub(super) decision: Option<String>,
-    pub(super) replicas: Vec<ReplicaJson<'a>>,
-}
-
-pub(super) fn as_json<'a>(
-    position: &ChunkPosition<'a>,
-    chunk: &'a CheckedChunk,
-    shortage: Option<Shortage>,
-) -> ChunkJson<'a> {
-    let replicas = chunk.replicas.iter().map(|replica| {
-        let inspected = replica.inspected.as_ref();
-        let at = replica.replica.as_ref();
-        ReplicaJson {
-            server: at.map(|at| at.server),
-            address: at.map(|at| &at.address),
-            member: replica.member,
-            shard: None,
-            state: replica_state_name(replica),
-            version: inspected.map_or(replica.version, |inspected| inspected.version),
-            adopted: inspected.map(|inspected| inspected.adopted),
-            length: inspected.map(|inspected| inspected.length),
-            mutations: inspected.map(|inspected| inspected.serial),
-            corrupt_blocks: inspected.map(|inspected| inspected.corrupt_blocks),
-            unreadable_blocks: inspected.map(|inspected| inspected.unreadable_blocks),
-            sealed: inspected.map(|inspected| inspected.sealed),
-            committed_length: inspected.and_then(|inspected| inspected.committed_length),
-        }
-    });
-    ChunkJson {
-        path: position.path,
-        index: position.index,
-        handle: chunk.handle,
-        version: chunk.version,
-        confirmed: chunk.confirmed,
-        goal: chunk.goal,
-        code: None,
-        health: health_name(chunk),
-        lacks: shortage.map(Shortage::name),
-        decision: may_need_decision(chunk).then(|| accept_command(chunk)).flatten(),
-        replicas: replicas.collect(),
+    pub(super) struct ChunkJson<'a> from (
+        position: &ChunkPosition<'a>,
+        chunk: &'a CheckedChunk,
+        shortage: Option<Shortage>,
+    ) {
+        path: &'a str = position.path,
+        index: u32 = position.index,
+        pub(super) handle: u64 = chunk.handle,
+        version: u64 = chunk.version,
+        confirmed: u64 = chunk.confirmed,
+        goal: u32 = chunk.goal,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub(super) code: Option<Option<Code>> = None,
+        health: &'static str = health_name(chunk),
+        lacks: Option<&'static str> = shortage.map(Shortage::name),
+        pub(super) decision: Option<String> =
+            may_need_decision(chunk).then(|| accept_command(chunk)).flatten(),
+        pub(super) replicas: Vec<ReplicaJson<'a>> = chunk.replicas.iter().map(ReplicaJson::new).collect(),
     }
 }
 
@@ -227,21 +194,18 @@ impl<'a> From<&'a gfs_proto::pb::Replica> for ReplicaLocation<'a> {
     }
 }
 
-#[derive(Serialize)]
-pub(super) struct MisplacedJson<'a> {
-    path: &'a str,
-    index: u32,
-    handle: u64,
-    health: &'static str,
-    replicas: &'a [ReplicaLocation<'a>],
-}
-
-pub(super) fn misplaced_as_json<'a>(
-    position: &ChunkPosition<'a>,
-    handle: u64,
-    replicas: &'a [ReplicaLocation<'a>],
-) -> MisplacedJson<'a> {
-    MisplacedJson { path: position.path, index: position.index, handle, health: "misplaced", replicas }
+json_structs! {
+    pub(super) struct MisplacedJson<'a> from (
+        position: &ChunkPosition<'a>,
+        handle: u64,
+        replicas: &'a [ReplicaLocation<'a>],
+    ) {
+        path: &'a str = position.path,
+        index: u32 = position.index,
+        handle: u64 = handle,
+        health: &'static str = "misplaced",
+        replicas: &'a [ReplicaLocation<'a>] = replicas,
+    }
 }
 
 pub(super) fn misplaced_as_text(
@@ -426,8 +390,8 @@ mod tests {
             replica(3, ReplicaState::Away, None),
         ];
         let away = chunk(ChunkHealth::Away, replicas);
-        let json =
-            serde_json::to_value(as_json(&ChunkPosition { path: "/f", index: 0 }, &away, None)).unwrap();
+        let json = serde_json::to_value(ChunkJson::new(&ChunkPosition { path: "/f", index: 0 }, &away, None))
+            .unwrap();
         assert_eq!(json["decision"], "gfs fsck --accept c5@v8 --from s2 --given-up s1,s3");
         assert_eq!((&json["health"], &json["replicas"][0]["state"]), (&"away".into(), &"away".into()));
     }

@@ -3,26 +3,27 @@
 use anyhow::Result;
 use gfs_client::fs::{Code, Coding, CodingEstimate};
 use gfs_proto::text::{count_of, escape_controls, show_bytes};
-use serde::Serialize;
 
 use crate::args::Fsck;
 use crate::connection::session::Session;
 use crate::files::patterns::{PathUse, expand_patterns};
+use crate::output::json::json_structs;
 use crate::values::code_fit::describe_misfits;
 
-#[derive(Serialize)]
-struct EstimateJson<'a> {
-    path: &'a str,
-    code: Code,
-    bytes: u64,
-    present_bytes: u64,
-    estimated_bytes: u64,
-    saved_bytes: u64,
-    codable_chunks: u64,
-    coded_chunks: u64,
-    short_chunks: u64,
-    safer_chunks: u64,
-    notes: &'a [String],
+json_structs! {
+    struct EstimateJson<'a> from (path: &'a str, code: Code, estimate: &CodingEstimate, notes: &'a [String]) {
+        path: &'a str = path,
+        code: Code = code,
+        bytes: u64 = estimate.bytes,
+        present_bytes: u64 = estimate.present_bytes,
+        estimated_bytes: u64 = estimate.estimated_bytes,
+        saved_bytes: u64 = estimate.saved_bytes(),
+        codable_chunks: u64 = estimate.codable_chunks,
+        coded_chunks: u64 = estimate.coded_chunks,
+        short_chunks: u64 = estimate.short_chunks,
+        safer_chunks: u64 = estimate.safer_chunks,
+        notes: &'a [String] = notes,
+    }
 }
 
 pub(super) async fn run(session: &Session, args: &Fsck, code: Code) -> Result<()> {
@@ -33,19 +34,7 @@ pub(super) async fn run(session: &Session, args: &Fsck, code: Code) -> Result<()
         let (usage, overview) = (fs.own_usage(path).await?, admin.overview().await?);
         let coding = Coding::new(code).racks(usage.coding.and_then(|present| present.racks));
         let notes = describe_misfits(coding, usage.replication.unwrap_or(overview.replication), &overview);
-        let json = EstimateJson {
-            path,
-            code,
-            bytes: estimate.bytes,
-            present_bytes: estimate.present_bytes,
-            estimated_bytes: estimate.estimated_bytes,
-            saved_bytes: estimate.saved_bytes(),
-            codable_chunks: estimate.codable_chunks,
-            coded_chunks: estimate.coded_chunks,
-            short_chunks: estimate.short_chunks,
-            safer_chunks: estimate.safer_chunks,
-            notes: &notes,
-        };
+        let json = EstimateJson::new(path, code, &estimate, &notes);
         session.print(&json, || as_text(path, code, &estimate, &notes))?;
     }
     Ok(())

@@ -15,7 +15,7 @@ pub(crate) fn fuzz_page(from: u32, page: &CheckChunksReply) {
         tally.count_chunk(chunk, shortage);
         let position = ChunkPosition { path: "/f", index: chunk.index };
         let text = chunk_report::as_text(&position, chunk, shortage);
-        let json = chunk_report::as_json(&position, chunk, shortage);
+        let json = chunk_report::ChunkJson::new(&position, chunk, shortage);
         assert!(text.starts_with("/f #") && json.handle == chunk.handle);
         // The best replica must be on a member that has answered.
         let best = chunk_report::server_with_best_replica(chunk);

@@ -365,7 +365,7 @@ impl Checker<'_> {
     ) -> Result<()> {
         self.tally.misplaced += 1;
         let position = ChunkPosition { path, index };
-        let json = chunk_report::misplaced_as_json(&position, handle, &replicas);
+        let json = chunk_report::MisplacedJson::new(&position, handle, &replicas);
         // The code only changes the wording, so a chunk that is gone meanwhile is no error.
         let pieces = self.pieces_if_any_is_shard(ChunkHandle::from_raw(handle)).await;
         let is_coded = pieces.ok().flatten().is_some_and(|pieces| pieces.code.is_some());
@@ -465,7 +465,7 @@ impl Checker<'_> {
         }
         let shortage = chunk_report::repair_shortage(&chunk, &self.space);
         self.tally.count_chunk(&chunk, shortage);
-        let json = chunk_report::as_json(&position, &chunk, shortage);
+        let json = chunk_report::ChunkJson::new(&position, &chunk, shortage);
         self.bar.suspend(|| self.session.print(&json, || chunk_report::as_text(&position, &chunk, shortage)))
     }
 

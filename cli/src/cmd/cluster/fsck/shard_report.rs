@@ -31,7 +31,7 @@ pub(super) fn as_json<'a>(
     pieces: &'a ChunkPieces,
     shortage: Option<Shortage>,
 ) -> chunk_report::ChunkJson<'a> {
-    let mut json = chunk_report::as_json(position, &pieces.chunk, shortage);
+    let mut json = chunk_report::ChunkJson::new(position, &pieces.chunk, shortage);
     json.code = Some(pieces.code);
     json.decision = accept_command(pieces);
     for (piece, shard) in json.replicas.iter_mut().zip(&pieces.shards) {

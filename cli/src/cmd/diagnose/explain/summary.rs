@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::output::json::unless_empty;
 use gfs_client::ReplicaState;
 use gfs_client::fs::{Code, ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation};
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count};
-use serde::Serialize;
+
+use crate::output::json::{json_structs, unless_empty};
 
 /// How many chunks of a kind are named, and how many servers are listed without `--all`.
 const EXAMPLES_MAX: usize = 3;
@@ -80,27 +80,29 @@ struct Holder {
     replicas: BTreeMap<&'static str, u64>,
 }
 
-#[derive(Serialize)]
-struct HolderJson<'a> {
-    server: u64,
-    address: &'a str,
-    rack: &'a str,
-    obstacle: Option<&'a str>,
-    replicas: &'a BTreeMap<&'a str, u64>,
-}
+json_structs! {
+    struct HolderJson<'a> from (id: u64, holder: &'a Holder) {
+        server: u64 = id,
+        address: &'a str = &holder.server.address,
+        rack: &'a str = &holder.server.rack,
+        obstacle: Option<&'a str> = unless_empty(&holder.server.obstacle),
+        replicas: &'a BTreeMap<&'a str, u64> = &holder.replicas,
+    }
 
-#[derive(Serialize)]
-pub(super) struct SummaryJson<'a> {
-    files: u64,
-    chunks: u64,
-    coded: u64,
-    saved_bytes: u64,
-    coding: BTreeMap<&'a String, u64>,
-    troubled: u64,
-    unreadable: u64,
-    refused: u64,
-    more: bool,
-    servers: Vec<HolderJson<'a>>,
+    pub(super) struct SummaryJson<'a> from (summary: &'a Summary) {
+        files: u64 = summary.files,
+        chunks: u64 = summary.chunks,
+        coded: u64 = summary.coded,
+        saved_bytes: u64 = summary.saved_bytes,
+        coding: BTreeMap<&'a String, u64> =
+            summary.coding_waits.iter().map(|(reason, wait)| (reason, wait.chunks)).collect(),
+        troubled: u64 = summary.count_worst(usize::MAX),
+        unreadable: u64 = summary.count_worst(UNREADABLE_PROBLEMS),
+        refused: u64 = summary.refused,
+        more: bool = summary.is_cut_short,
+        servers: Vec<HolderJson<'a>> =
+            summary.servers.iter().map(|(id, holder)| HolderJson::new(*id, holder)).collect(),
+    }
 }
 
 impl Summary {
@@ -145,29 +147,6 @@ impl Summary {
     /// The number of chunks whose problem is among the `worst` of [`PROBLEMS`].
     fn count_worst(&self, worst: usize) -> u64 {
         self.troubles.iter().filter(|(kind, _)| kind.rank < worst).map(|(_, trouble)| trouble.chunks).sum()
-    }
-
-    pub(super) fn to_json(&self) -> SummaryJson<'_> {
-        let servers = self.servers.iter().map(|(id, Holder { server, replicas })| {
-            let obstacle = unless_empty(&server.obstacle);
-            HolderJson { server: *id, address: &server.address, rack: &server.rack, obstacle, replicas }
-        });
-        SummaryJson {
-            files: self.files,
-            chunks: self.chunks,
-            coded: self.coded,
-            saved_bytes: self.saved_bytes,
-            coding: self
-                .coding_waits
-                .iter()
-                .map(|(reason, wait)| (reason, wait.chunks))
-                .collect::<BTreeMap<_, _>>(),
-            troubled: self.count_worst(usize::MAX),
-            unreadable: self.count_worst(UNREADABLE_PROBLEMS),
-            refused: self.refused,
-            more: self.is_cut_short,
-            servers: servers.collect(),
-        }
     }
 
     pub(super) fn to_text(&self, lists_all: bool) -> String {
@@ -339,47 +318,25 @@ pub(super) fn describe_replicas(chunk: &ExplainedChunk) -> String {
     }
 }
 
-#[derive(Serialize)]
-struct ReplicaJson {
-    server: u64,
-    state: &'static str,
-    shard: Option<u32>,
-}
+json_structs! {
+    struct ReplicaJson from (replica: &ExplainedReplica) {
+        server: u64 = replica.server,
+        state: &'static str = state_name(replica),
+        shard: Option<u32> = replica.shard,
+    }
 
-#[derive(Serialize)]
-pub(super) struct ChunkJson<'a> {
-    path: &'a str,
-    index: u32,
-    handle: u64,
-    goal: u32,
-    replicas: Vec<ReplicaJson>,
-    code: Option<&'a str>,
-    coding: Option<&'a str>,
-    coding_text: Option<&'a str>,
-    problem: Option<&'a str>,
-    repair: Option<&'a str>,
-    repair_text: Option<&'a str>,
-}
-
-pub(super) fn chunk_to_json<'a>(path: &'a str, chunk: &'a ExplainedChunk) -> ChunkJson<'a> {
-    let replicas = chunk.replicas.iter().map(|replica| ReplicaJson {
-        server: replica.server,
-        state: state_name(replica),
-        shard: replica.shard,
-    });
-
-    ChunkJson {
-        path,
-        index: chunk.index,
-        handle: chunk.handle,
-        goal: chunk.goal,
-        replicas: replicas.collect(),
-        code: unless_empty(&chunk.code),
-        coding: unless_empty(&chunk.coding),
-        coding_text: unless_empty(&chunk.coding_text),
-        problem: unless_empty(&chunk.problem),
-        repair: unless_empty(&chunk.repair),
-        repair_text: unless_empty(&chunk.repair_text),
+    pub(super) struct ChunkJson<'a> from (path: &'a str, chunk: &'a ExplainedChunk) {
+        path: &'a str = path,
+        index: u32 = chunk.index,
+        handle: u64 = chunk.handle,
+        goal: u32 = chunk.goal,
+        replicas: Vec<ReplicaJson> = chunk.replicas.iter().map(ReplicaJson::new).collect(),
+        code: Option<&'a str> = unless_empty(&chunk.code),
+        coding: Option<&'a str> = unless_empty(&chunk.coding),
+        coding_text: Option<&'a str> = unless_empty(&chunk.coding_text),
+        problem: Option<&'a str> = unless_empty(&chunk.problem),
+        repair: Option<&'a str> = unless_empty(&chunk.repair),
+        repair_text: Option<&'a str> = unless_empty(&chunk.repair_text),
     }
 }
 
