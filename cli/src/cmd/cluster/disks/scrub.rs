@@ -16,6 +16,7 @@ use super::{POLL_PERIOD, PRINT_PERIOD};
 use crate::args::Scrub;
 use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice, failed_with};
+use crate::output::json::json_structs;
 use crate::output::{print_json, print_line, table};
 
 /// Servers that get their orders at the same time.
@@ -40,9 +41,11 @@ struct Begun {
 }
 
 /// What passes have found.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 struct Found {
+    #[serde(rename = "new_checksum_errors")]
     checksum_errors: u64,
+    #[serde(rename = "new_io_errors")]
     io_errors: u64,
     /// Replicas that are still damaged, also by errors that were known before.
     damaged_replicas: u64,
@@ -72,27 +75,20 @@ impl Found {
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum ScrubJson<'a> {
-    Begun {
-        server: u64,
-        directory: &'a str,
-        done: bool,
-    },
-    Ended {
-        server: u64,
-        directory: &'a str,
-        done: bool,
-        new_checksum_errors: u64,
-        new_io_errors: u64,
-        damaged_replicas: u64,
-    },
-    Running {
-        server: u64,
-        directory: &'a str,
-        done: bool,
-        verified_bytes: u64,
-        total_bytes: u64,
-    },
+enum Figures {
+    Ended(Found),
+    Running { verified_bytes: u64, total_bytes: u64 },
+}
+
+json_structs! {
+    /// A pass that has just begun has no figures.
+    struct PassJson<'a> from (pass: &'a Pass, figures: Option<Figures>) {
+        server: u64 = pass.server.raw(),
+        directory: &'a str = &pass.directory,
+        done: bool = matches!(figures, Some(Figures::Ended(_))),
+        #[serde(flatten)]
+        figures: Option<Figures> = figures,
+    }
 }
 
 pub(crate) async fn run(session: &Session, args: &Scrub) -> Result<()> {
@@ -101,9 +97,9 @@ pub(crate) async fn run(session: &Session, args: &Scrub) -> Result<()> {
     }
     let Begun { passes, mut left_out } = give_orders(&session.fs, args).await?;
     if args.no_wait {
-        for Pass { server, directory, .. } in &passes {
-            let value = ScrubJson::Begun { server: server.raw(), directory, done: false };
-            session.print(&value, || format!("{}: scrubbing", name_of(*server, directory)))?;
+        for pass in &passes {
+            let value = PassJson::new(pass, None);
+            session.print(&value, || format!("{}: scrubbing", name_of(pass.server, &pass.directory)))?;
         }
     } else {
         left_out.extend(follow(session, passes).await?);
@@ -216,14 +212,7 @@ async fn follow(session: &Session, mut passes: Vec<Pass>) -> Result<Vec<String>>
                 Stage::Ended(health) => {
                     let found = Found::between(&pass.before, health);
                     has_found_damage |= found != Found::default();
-                    let value = ScrubJson::Ended {
-                        server: pass.server.raw(),
-                        directory: &pass.directory,
-                        done: true,
-                        new_checksum_errors: found.checksum_errors,
-                        new_io_errors: found.io_errors,
-                        damaged_replicas: found.damaged_replicas,
-                    };
+                    let value = PassJson::new(&pass, Some(Figures::Ended(found)));
                     session.print(&value, || format!("{name}: verified, {}", found.describe()))?;
                 }
                 Stage::Running(scrub) => {
@@ -231,13 +220,9 @@ async fn follow(session: &Session, mut passes: Vec<Pass>) -> Result<Vec<String>>
                     verified = verified.saturating_add(scrub.verified_bytes);
                     total = total.saturating_add(scrub.total_bytes.max(scrub.verified_bytes));
                     if is_due && session.json {
-                        print_json(&ScrubJson::Running {
-                            server: pass.server.raw(),
-                            directory: &pass.directory,
-                            done: false,
-                            verified_bytes: scrub.verified_bytes,
-                            total_bytes: scrub.total_bytes,
-                        })?;
+                        let ScrubStatus { verified_bytes, total_bytes, .. } = scrub;
+                        let figures = Figures::Running { verified_bytes, total_bytes };
+                        print_json(&PassJson::new(&pass, Some(figures)))?;
                     }
                     passes.push(pass);
                 }
