@@ -84,29 +84,19 @@ fn describe_line(line: &str) -> &'static str {
 
 pub(crate) fn read_private_keys(file: &Path) -> Result<Vec<PrivateKey>> {
     refuse_secret_in_flag(&file.to_string_lossy())?;
-    let parse = |line: &String| {
-        PrivateKey::parse(line).ok_or_else(|| {
-            let found = describe_line(line);
-            usage_error(format!(
-                "{} holds {found}: give the file that `gfs backup-key` has made, with a line AGE-SECRET-KEY-1..",
-                file.display()
-            ))
-        })
-    };
-    read_key_lines(file)?.iter().map(parse).collect()
+    let step = "give the file that `gfs backup-key` has made, with a line AGE-SECRET-KEY-1..";
+    read_keys(file, PrivateKey::parse, step)
 }
 
 fn read_public_keys(file: &Path) -> Result<Vec<PublicKey>> {
-    let parse = |line: &String| {
-        PublicKey::parse(line).ok_or_else(|| {
-            let found = describe_line(line);
-            usage_error(format!(
-                "{} holds {found}: it must hold public keys (age1..), as `gfs backup-key FILE` prints them",
-                file.display()
-            ))
-        })
-    };
-    read_key_lines(file)?.iter().map(parse).collect()
+    let step = "it must hold public keys (age1..), as `gfs backup-key FILE` prints them";
+    read_keys(file, PublicKey::parse, step)
+}
+
+fn read_keys<Key>(file: &Path, parse: fn(&str) -> Option<Key>, step: &str) -> Result<Vec<Key>> {
+    let refuse =
+        |line: &str| usage_error(format!("{} holds {}: {step}", file.display(), describe_line(line)));
+    read_key_lines(file)?.iter().map(|line| parse(line).ok_or_else(|| refuse(line))).collect()
 }
 
 /// Refuses a private key given instead of a file name, so that no later error message prints the key.
