@@ -36,16 +36,8 @@ impl Gateway {
         let mut lifecycle = s3_form::parse(input.lifecycle_configuration.unwrap_or_default().rules, minimum)?;
         lifecycle.user = self.store.user().map(|user| KeyUser { name: user.name.clone(), uid: user.uid });
         let transition_default_minimum_object_size = Some(lifecycle.transition_minimum().into());
-        self.replace_lifecycle(&input.bucket, Some(lifecycle)).await?;
+        self.replace_setting(&input.bucket, |settings| &mut settings.lifecycle, Some(lifecycle)).await?;
         Ok(PutBucketLifecycleConfigurationOutput { transition_default_minimum_object_size })
-    }
-
-    pub(crate) async fn replace_lifecycle(&self, bucket: &str, lifecycle: Option<Lifecycle>) -> S3Result<()> {
-        self.change_settings(bucket, |_, settings| {
-            settings.lifecycle.clone_from(&lifecycle);
-            Ok(())
-        })
-        .await
     }
 
     /// The header `x-amz-expiration` of an object that was just stored.

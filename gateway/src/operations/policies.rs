@@ -52,11 +52,7 @@ impl Gateway {
     }
 
     pub(crate) async fn delete_policy(&self, bucket: &str) -> S3Result<()> {
-        let deleted = self.change_settings(bucket, |_, settings| {
-            settings.policy = None;
-            Ok(())
-        });
-        let deleted = deleted.await;
+        let deleted = self.replace_setting(bucket, |settings| &mut settings.policy, None).await;
         self.store.guarded.forget();
         deleted
     }
@@ -78,11 +74,7 @@ impl Gateway {
             block_policy: sent.block_public_policy == Some(true),
             restrict: sent.restrict_public_buckets == Some(true),
         });
-        self.change_settings(bucket, |_, settings| {
-            settings.public_access_block = block;
-            Ok(())
-        })
-        .await
+        self.replace_setting(bucket, |settings| &mut settings.public_access_block, block).await
     }
 
     pub(crate) async fn get_public_access_block(
