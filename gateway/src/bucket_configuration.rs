@@ -5,10 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gfs_client::fs::{Attributes, Gfs};
 use s3s::S3Error;
-use s3s::dto::{
-    CORSRule, ServerSideEncryption, ServerSideEncryptionByDefault, ServerSideEncryptionConfiguration,
-    ServerSideEncryptionRule,
-};
 use serde_json::{Value, json};
 
 use crate::access_keys::{self, KeyUser};
@@ -17,7 +13,7 @@ use crate::operations::tagging::{BUCKET_TAGS_MAX, validate_tags};
 use crate::policy::condition::ConditionKey;
 use crate::policy::document::{self, KEY_PRINCIPAL_PREFIX, RESOURCE_PREFIX, Subject};
 use crate::policy::statement::Statement;
-use crate::policy::stored::{BucketPolicy, PolicyRecord, PublicAccessBlock};
+use crate::policy::stored::{BucketPolicy, PolicyRecord};
 use crate::policy::written::{document_of, is_deny, statements_of};
 use crate::public_access::{self, PolicyError, Target};
 use crate::settings::cors_rules::CorsRules;
@@ -26,24 +22,8 @@ use crate::settings::{self, Settings, SettingsError};
 use crate::storage::confinement::Audience;
 use crate::storage::file_permissions::{Right, others_may};
 
-/// S3's four switches against public access.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Block {
-    pub block_acls: bool,
-    pub ignore_acls: bool,
-    pub block_policy: bool,
-    pub restrict: bool,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct CorsRule {
-    pub id: Option<String>,
-    pub origins: Vec<String>,
-    pub methods: Vec<String>,
-    pub headers: Vec<String>,
-    pub exposed: Vec<String>,
-    pub max_age_seconds: Option<i32>,
-}
+pub use crate::policy::stored::PublicAccessBlock as Block;
+pub use crate::settings::cors_rules::CorsRule;
 
 /// All settings of a bucket but its notifications. An empty value stands for a setting that the bucket lacks.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -159,7 +139,7 @@ impl Setting {
             Self::Block(block) => settings.public_access_block = stored_block(*block),
             Self::Cors(rules) if rules.is_empty() => settings.cors = None,
             Self::Cors(rules) => {
-                settings.cors = Some(CorsRules::from_s3(rules.iter().cloned().map(to_s3_cors).collect())?);
+                settings.cors = Some(CorsRules::from_s3(CorsRules(rules.clone()).into_s3())?)
             }
             Self::Lifecycle { rules, .. } if rules.is_empty() => settings.lifecycle = None,
             Self::Lifecycle { rules, user } => {
@@ -170,52 +150,14 @@ impl Setting {
                 let tags = validate_tags(tags.clone().into_iter().collect(), BUCKET_TAGS_MAX)?;
                 settings.tags = Some(tags).filter(|tags| !tags.is_empty());
             }
-            Self::Encryption(is_on) => settings.encryption = is_on.then(aes_256).transpose()?,
+            Self::Encryption(is_on) => settings.encryption = is_on.then(DefaultEncryption::default),
         }
         Ok(())
     }
 }
 
-fn stored_block(block: Block) -> Option<PublicAccessBlock> {
-    let Block { block_acls, ignore_acls, block_policy, restrict } = block;
-    (block != Block::default()).then_some(PublicAccessBlock {
-        block_acls,
-        ignore_acls,
-        block_policy,
-        restrict,
-    })
-}
-
-fn aes_256() -> Result<DefaultEncryption, S3Error> {
-    let sse_algorithm = ServerSideEncryption::from_static(ServerSideEncryption::AES256);
-    let default = ServerSideEncryptionByDefault { kms_master_key_id: None, sse_algorithm };
-    let rule = ServerSideEncryptionRule {
-        apply_server_side_encryption_by_default: Some(default),
-        bucket_key_enabled: None,
-    };
-    DefaultEncryption::from_s3(&ServerSideEncryptionConfiguration { rules: vec![rule] })
-}
-
-fn to_s3_cors(rule: CorsRule) -> CORSRule {
-    CORSRule {
-        allowed_headers: Some(rule.headers),
-        allowed_methods: rule.methods,
-        allowed_origins: rule.origins,
-        expose_headers: Some(rule.exposed),
-        id: rule.id,
-        max_age_seconds: rule.max_age_seconds,
-    }
-}
-
-fn from_s3_cors(rule: CORSRule) -> CorsRule {
-    CorsRule {
-        id: rule.id,
-        origins: rule.allowed_origins,
-        methods: rule.allowed_methods,
-        headers: rule.allowed_headers.unwrap_or_default(),
-        exposed: rule.expose_headers.unwrap_or_default(),
-        max_age_seconds: rule.max_age_seconds,
-    }
+fn stored_block(block: Block) -> Option<Block> {
+    (block != Block::default()).then_some(block)
 }
 
 /// Forgets how a filter was written in XML, so that rules with the same meaning are equal.
@@ -328,8 +270,6 @@ pub async fn read(
     present: &Principals,
 ) -> Result<Configuration, SettingsError> {
     let settings = settings::read(fs, directory.id).await?;
-    let PublicAccessBlock { block_acls, ignore_acls, block_policy, restrict } =
-        settings.public_access_block.unwrap_or_default();
     let has_user =
         |it: &Lifecycle| it.user.as_ref().is_none_or(|user| present.has_user(&user.name, user.uid));
     let lifecycle = settings.lifecycle.filter(has_user).unwrap_or_default();
@@ -345,8 +285,8 @@ pub async fn read(
             .filter(|it| is_hidden(directory, it))
             .map(|it| it.text_for(name)),
         policy_users,
-        block: Block { block_acls, ignore_acls, block_policy, restrict },
-        cors: settings.cors.into_iter().flat_map(CorsRules::into_s3).map(from_s3_cors).collect(),
+        block: settings.public_access_block.unwrap_or_default(),
+        cors: settings.cors.map(|rules| rules.0).unwrap_or_default(),
         lifecycle: lifecycle.rules.into_iter().map(in_usual_form).collect(),
         lifecycle_user: lifecycle.user,
         tags: settings.tags.unwrap_or_default(),

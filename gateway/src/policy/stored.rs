@@ -75,13 +75,13 @@ impl BucketPolicy {
 /// S3's four switches against public access.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct PublicAccessBlock {
+pub struct PublicAccessBlock {
     /// Public ACLs are refused anyway. This changes the error to `AccessDenied`.
-    pub(crate) block_acls: bool,
+    pub block_acls: bool,
     /// No ACL gives a right anyway.
-    pub(crate) ignore_acls: bool,
+    pub ignore_acls: bool,
     /// A public policy can't be stored.
-    pub(crate) block_policy: bool,
+    pub block_policy: bool,
     /// The public statements of the policy are off.
-    pub(crate) restrict: bool,
+    pub restrict: bool,
 }

@@ -13,25 +13,25 @@ pub(crate) const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 
 /// This is stored (docs/develop/formats.md).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct CorsRules(Vec<CorsRule>);
+pub(crate) struct CorsRules(pub(crate) Vec<CorsRule>);
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct CorsRule {
+pub struct CorsRule {
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    id: Option<String>,
+    pub id: Option<String>,
     /// Each may have one `*`, and so may each of `headers`.
-    origins: Vec<String>,
-    pub(crate) methods: Vec<String>,
+    pub origins: Vec<String>,
+    pub methods: Vec<String>,
     /// The headers that a request may have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    headers: Vec<String>,
+    pub headers: Vec<String>,
     /// The headers of an answer that scripts may read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) exposed: Vec<String>,
+    pub exposed: Vec<String>,
     /// How long browsers may remember the answer to a preflight.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) max_age_seconds: Option<i32>,
+    pub max_age_seconds: Option<i32>,
 }
 
 impl CorsRules {

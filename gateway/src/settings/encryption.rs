@@ -9,7 +9,7 @@ use s3s::{S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 
 /// The algorithm is always `AES256`. This is stored (docs/develop/formats.md).
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct DefaultEncryption {
     /// Means nothing without KMS, as in S3. It is kept because Terraform compares it.
