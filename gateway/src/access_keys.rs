@@ -24,7 +24,7 @@ pub use self::storing::{
     Outcome, StoredKey, change, create, create_for_user, create_with, create_with_id, remove, remove_of_user,
     renew, renew_with_user, store, validate, validate_id, validate_secret,
 };
-use crate::error::{failed_with, retry_on_conflict};
+use crate::error::{failed_with, if_present, retry_on_conflict};
 use crate::mapping::stored_metadata::decode_record;
 use crate::policy::document;
 use crate::policy::stored::PolicyRecord;
@@ -254,10 +254,7 @@ fn keys_keep_changing() -> Error {
 
 /// Whether some bucket has had a `Deny`, so that the keys have moved.
 pub(crate) async fn are_hidden(fs: &Gfs) -> Result<bool> {
-    match fs.attributes(HIDDEN_DIRECTORY).await {
-        Err(error) if failed_with!(error, NotFound) => Ok(false),
-        found => found.map(|_| true),
-    }
+    Ok(if_present(fs.attributes(HIDDEN_DIRECTORY).await)?.is_some())
 }
 
 /// Makes all present and future keys unknown to the gateways of releases without policies.
@@ -287,10 +284,7 @@ async fn move_keys_and_remove_directory(fs: &Gfs) -> Result<()> {
     make_private_directory(fs, HIDDEN_DIRECTORY).await?;
     let move_one = |file: Attributes| async move {
         let [from, to] = DIRECTORIES.map(|directory| format!("{directory}/{}", file.name));
-        match fs.rename(from, to).replace().await {
-            Err(error) if failed_with!(error, NotFound) => Ok(()),
-            moved => moved.map(drop),
-        }
+        if_present(fs.rename(from, to).replace().await).map(drop)
     };
     fs.list(DIRECTORY).stream().try_for_each_concurrent(MOVES, move_one).await?;
     fs.remove(DIRECTORY).only_directory().forever().await

@@ -13,6 +13,14 @@ macro_rules! failed_with {
 }
 pub(crate) use failed_with;
 
+/// `None` for an entry that is not there. All other failures stay failures.
+pub(crate) fn if_present<T>(result: gfs_client::fs::Result<T>) -> gfs_client::fs::Result<Option<T>> {
+    match result {
+        Err(error) if failed_with!(error, NotFound) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// The code of [`object_replaced`]. No client sees it.
 const REPLACED: &str = "ObjectReplaced";
 /// How many times a request begins again because other clients replace its object at the same moment.

@@ -8,7 +8,7 @@ use ring::digest::{SHA256, digest};
 
 use crate::access_keys::root_record::{record_id, recorded_id};
 use crate::access_keys::{self, Grant, Key, NewKey};
-use crate::error::failed_with;
+use crate::error::{failed_with, if_present};
 use crate::mapping::object_paths::{UPLOADS, is_bucket_name};
 use crate::storage::guarded_buckets::has_deny;
 
@@ -65,10 +65,7 @@ pub async fn check_reach(fs: &Gfs, root: &str, path: &str) -> Result<()> {
 /// removed, so none is forgotten.
 pub async fn replace(fs: &Gfs, id: &str, secret: &str) -> Result<()> {
     for outdated in recorded_id(fs).await?.as_deref().into_iter().chain([id]) {
-        match access_keys::remove(fs, outdated).await {
-            Err(error) if failed_with!(error, NotFound) => {}
-            removed => removed?,
-        }
+        if_present(access_keys::remove(fs, outdated).await)?;
     }
     record_id(fs, id).await?;
     let everything = Grant { path: "/".to_owned(), write: true };

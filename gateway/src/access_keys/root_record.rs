@@ -2,7 +2,7 @@
 
 use gfs_client::fs::{Changes, Gfs, New, Result};
 
-use crate::error::failed_with;
+use crate::error::if_present;
 use crate::mapping::stored_metadata::{decode_record, encode_record};
 
 /// Not the directory of the keys, which the first `Deny` of a policy replaces.
@@ -16,9 +16,6 @@ pub(crate) async fn record_id(fs: &Gfs, id: &str) -> Result<()> {
 }
 
 pub(crate) async fn recorded_id(fs: &Gfs) -> Result<Option<String>> {
-    match fs.attributes_with_extended(DIRECTORY, &[RECORD]).await {
-        Ok(directory) => Ok(decode_record(&directory, RECORD)),
-        Err(error) if failed_with!(error, NotFound) => Ok(None),
-        Err(error) => Err(error),
-    }
+    let directory = if_present(fs.attributes_with_extended(DIRECTORY, &[RECORD]).await)?;
+    Ok(directory.and_then(|directory| decode_record(&directory, RECORD)))
 }

@@ -9,10 +9,10 @@ use gfs_proto::text::{count_of, show_count};
 use s3s::crypto::{Checksum as _, Md5};
 use serde::{Deserialize, Serialize};
 
-use crate::error::failed_with;
+use crate::error::{failed_with, if_present};
 use crate::lifecycle::{Calendar, Lifecycle};
 use crate::mapping::stored_metadata::{decode_record, encode_record, to_hex};
-use crate::settings::files::{if_present, make_private_file};
+use crate::settings::files::make_private_file;
 
 pub(super) const DIRECTORY: &str = "/.gfs/runs";
 /// The name ends with the version of the format. A record that can't be read only causes another run.

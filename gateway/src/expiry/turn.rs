@@ -10,11 +10,11 @@ use tokio::time::Instant;
 
 use crate::auth::request_context::Gateway;
 use crate::auth::user_connections::UserConnections;
+use crate::error::if_present;
 use crate::expiry::pace::Pace;
 use crate::expiry::record::{Position, Run, StoredRuns, fingerprint, shortened};
 use crate::expiry::{objects, uploads, versions};
 use crate::lifecycle::{Calendar, Lifecycle};
-use crate::settings::files::if_present;
 use crate::settings::{self, SettingsError};
 
 /// What all turns of a gateway use.

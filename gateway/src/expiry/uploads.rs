@@ -4,13 +4,12 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use gfs_client::fs::{Attributes, EntryId};
 
-use crate::error::failed_with;
+use crate::error::{failed_with, if_present};
 use crate::expiry::record::Position;
 use crate::expiry::turn::{Removed, Stop, Turn};
 use crate::mapping::object_paths::UPLOADS;
 use crate::mapping::stored_metadata::decode_record;
 use crate::operations::multipart::part_files::{UPLOAD, UPLOAD_PREFIX, UploadRecord};
-use crate::settings::files::if_present;
 use crate::storage::staging::{USER_PREFIX, place_of_pointer};
 
 struct Expired {

@@ -3,13 +3,13 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use gfs_client::fs::{Attributes, Error, ErrorKind, FileVersion, Gfs, VersionId};
 
+use crate::error::if_present;
 use crate::expiry::objects::VISITS_MAX;
 use crate::expiry::record::Position;
 use crate::expiry::turn::{Removed, Stop, Turn};
 use crate::expiry::walk::shared_beginning;
 use crate::lifecycle::{Object, Rule};
 use crate::mapping::stored_metadata::{TAGS, Tags, decode_record};
-use crate::settings::files::if_present;
 
 /// What is known of the key whose versions are being visited, the newest first.
 #[derive(Default)]

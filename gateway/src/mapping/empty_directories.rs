@@ -3,7 +3,7 @@
 use futures::TryStreamExt;
 use gfs_client::fs::{Attributes, EntryId, Gfs, Result};
 
-use crate::error::failed_with;
+use crate::error::{failed_with, if_present};
 use crate::mapping::object_paths::UPLOADS;
 use crate::mapping::stored_metadata::{DIRECTORY, DirectoryKind};
 
@@ -52,13 +52,8 @@ pub(crate) async fn contents_of(fs: &Gfs, top: EntryId) -> Result<Contents> {
     let mut at = top;
     for next in 0.. {
         let mut entries = fs.list(at).extended(DIRECTORY).stream();
-        loop {
-            let entry = match entries.try_next().await {
-                // The directory was removed meanwhile.
-                Err(error) if failed_with!(error, NotFound) => None,
-                entry => entry?,
-            };
-            let Some(entry) = entry else { break };
+        // The directory may have been removed meanwhile.
+        while let Some(entry) = if_present(entries.try_next().await)?.flatten() {
             if entry.name == UPLOADS {
                 continue;
             }

@@ -5,7 +5,7 @@ use s3s::dto::{ETag, PutObjectInput, PutObjectOutput, StreamingBlob};
 use s3s::{S3Result, s3_error};
 
 use crate::auth::request_context::{Gateway, RequestContext};
-use crate::error::{failed_with, retry_on_conflict, to_s3_error};
+use crate::error::{failed_with, if_present, retry_on_conflict, to_s3_error};
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{DIRECTORY, DirectoryKind, StoredHeaders, etag_of};
 use crate::mapping::versions::version_header;
@@ -92,11 +92,8 @@ impl Gateway {
         let marked = || DirectoryKind::Object.add_to(Changes::new());
         retry_on_conflict(ATTEMPTS, too_many_conflicts, || async {
             let at = || self.store.at(&path);
-            let existing = match async { fs.attributes_with_extended(at().await?, &[DIRECTORY]).await }.await
-            {
-                Err(error) if failed_with!(error, NotFound) => None,
-                looked => Some(looked.map_err(to_s3_error)?),
-            };
+            let looked = async { fs.attributes_with_extended(at().await?, &[DIRECTORY]).await };
+            let existing = if_present(looked.await).map_err(to_s3_error)?;
             condition.check(
                 existing
                     .as_ref()

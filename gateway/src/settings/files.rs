@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use gfs_client::fs::{At, Attributes, Changes, EntryId, Error, Gfs, New, Version};
 
-use crate::error::{failed_with, retry_on_conflict};
+use crate::error::{failed_with, if_present, retry_on_conflict};
 use crate::settings::fields::{Settings, SettingsError};
 
 /// The reserved directory with a file for each bucket that has settings.
@@ -16,14 +16,6 @@ const ATTEMPTS: u32 = 64;
 
 fn file_of(bucket: EntryId) -> String {
     format!("{DIRECTORY}/{}", bucket.raw())
-}
-
-/// `None` for an entry that is not there. All other failures stay failures.
-pub(crate) fn if_present<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    match result {
-        Err(error) if failed_with!(error, NotFound) => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 /// The settings of the bucket whose directory has this id.

@@ -10,7 +10,9 @@ use s3s::dto::{ETag, ETagCondition};
 use s3s::{S3Error, S3Result, s3_error};
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::error::{failed_with, no_such_key, precondition_failed, retry_on_conflict, to_s3_error};
+use crate::error::{
+    failed_with, if_present, no_such_key, precondition_failed, retry_on_conflict, to_s3_error,
+};
 use crate::mapping::object_paths::{BucketRoot, ObjectAddress};
 use crate::mapping::stored_metadata::{
     CONTENT, ContentRecord, DirectoryKind, RequestId, StoredHeaders, TAGS, Tags, encode_record, etag_of,
@@ -252,10 +254,7 @@ impl ObjectStore {
         self.fs.attributes_with_extended(self.at(path).await?.itself(), &[CONTENT]).await
     }
     pub(crate) async fn look_up_if_present(&self, path: &str) -> S3Result<Option<Attributes>> {
-        match self.look_up(path).await {
-            Err(error) if failed_with!(error, NotFound) => Ok(None),
-            looked => looked.map(Some).map_err(to_s3_error),
-        }
+        if_present(self.look_up(path).await).map_err(to_s3_error)
     }
 
     async fn look_up_and_count_if_new(&self, path: &str) -> S3Result<Option<Attributes>> {

@@ -15,7 +15,7 @@ use gfs_client::fs::{VersionId, Versioning};
 use gfs_proto::path::PATH_DEPTH_MAX;
 use s3s::{S3Result, s3_error};
 
-use crate::error::{failed_with, quota_exceeded, retry_on_conflict, to_s3_error};
+use crate::error::{failed_with, if_present, quota_exceeded, retry_on_conflict, to_s3_error};
 use crate::mapping::object_paths::{ObjectAddress, UPLOADS};
 use crate::mapping::symlinks::select_symlinks;
 use crate::storage::file_permissions::{Right, may, others_may};
@@ -166,11 +166,8 @@ impl ObjectStore {
                 Ok(()) => async { self.fs.make(self.at(&path).await?, new.clone()).await }.await,
                 Err(error) => Err(error),
             };
-            match made {
-                // The directory is not made yet, or was just removed because it was empty.
-                Err(error) if failed_with!(error, NotFound) => Ok(None),
-                made => Ok(Some((path.clone(), made.map_err(to_s3_error)?))),
-            }
+            // Tries again if the directory is not made yet, or was just removed because it was empty.
+            Ok(if_present(made).map_err(to_s3_error)?.map(|made| (path.clone(), made)))
         })
         .await
     }

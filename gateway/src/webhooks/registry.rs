@@ -8,9 +8,10 @@ use gfs_proto::limits::{WEBHOOK_NAME_MAX, is_webhook_name};
 use gfs_proto::path::FilePath;
 use serde::{Deserialize, Serialize};
 
+use crate::error::if_present;
 use crate::http_post::{HttpTarget, PostError};
 use crate::mapping::stored_metadata::encode_record;
-use crate::settings::files::{if_present, make_private_file};
+use crate::settings::files::make_private_file;
 
 const DIRECTORY: &str = "/.gfs/webhooks";
 /// No user can read an attribute with the prefix of keys, not even root on a mount.

@@ -9,12 +9,13 @@ use gfs_proto::pacing::ExponentialBackoff;
 use gfs_proto::pb;
 use tokio::time::Instant;
 
+use crate::error::if_present;
 use crate::http_post::{HttpTarget, KeptConnection};
 use crate::mapping::object_paths::is_hidden_name;
 use crate::mapping::stored_metadata::{CONTENT, DIRECTORY, HEADERS};
 use crate::metrics::Metrics;
 use crate::notification_rules::Notifications;
-use crate::settings::{self, files::if_present};
+use crate::settings;
 use crate::webhooks::message::{Message, event_below, messages_of};
 use crate::webhooks::registry::{self, Webhook};
 use crate::webhooks::skips::{self, Skip};

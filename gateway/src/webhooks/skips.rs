@@ -5,8 +5,8 @@ use gfs_client::fs::{Changes, Gfs, Result, WebhookQueues};
 use gfs_proto::pb::EventQueue;
 use serde::{Deserialize, Serialize};
 
+use crate::error::if_present;
 use crate::mapping::stored_metadata::encode_record;
-use crate::settings::files::if_present;
 use crate::webhooks::registry::file_of;
 
 /// A list with at most one request for each bucket.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use gfs_client::fs::{EntryId, Gfs, WebhookQueues};
 
-use crate::settings::files::if_present;
+use crate::error::if_present;
 use crate::settings::{self, Settings, SettingsError};
 use crate::webhooks::registry::file_of;
 
