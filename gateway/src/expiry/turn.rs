@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use gfs_client::fs::{EntryId, Error, Gfs};
+use gfs_proto::access::expiry::to_unix_ms;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -118,12 +119,12 @@ impl Turn {
         let mut turn = Self { shared, path, lifecycle, now: UNIX_EPOCH, stored, run, began, saved: began };
         if is_new {
             turn.stored.runs.position = Position::default();
-            turn.run.began_ms = ms_of(turn.shared.clock.now());
+            turn.run.began_ms = to_unix_ms(turn.shared.clock.now()).raw();
         }
         turn.stored.runs.is_taken = true;
         turn.save().await?;
         if is_new {
-            turn.run.began_ms = ms_of(turn.now);
+            turn.run.began_ms = to_unix_ms(turn.now).raw();
         }
         turn.run.stalled = None;
         Ok(Some(turn))
@@ -248,8 +249,4 @@ impl Turn {
         self.shared.own.metrics.expiry_failures.increment(1);
         Ok(())
     }
-}
-
-fn ms_of(time: SystemTime) -> u64 {
-    u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }

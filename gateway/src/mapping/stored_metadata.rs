@@ -71,15 +71,9 @@ pub(crate) struct ContentRecord {
 impl ContentRecord {
     /// Describes content that one request has uploaded.
     pub(crate) fn new(hashed: BodyDigest, call: &RequestId) -> Self {
-        Self {
-            etag: to_hex(&hashed.md5),
-            modified: now_with_random_nanos(),
-            sum: hashed.sum,
-            part: None,
-            call: call.0.clone(),
-        }
+        Self::with_etag(to_hex(&hashed.md5), hashed.sum, None, call)
     }
-    pub(crate) fn for_multipart(
+    pub(crate) fn with_etag(
         etag: String,
         sum: Option<S3Checksum>,
         part: Option<u64>,

@@ -13,7 +13,7 @@ fn volumes_inside(fs: &Gfs, bucket: &str) -> impl Iterator<Item = String> {
     fs.known_volumes().into_iter().map(|volume| volume.path).filter(move |path| is_below(path, bucket))
 }
 
-fn is_below(path: &str, directory: &str) -> bool {
+pub(crate) fn is_below(path: &str, directory: &str) -> bool {
     path.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'))
 }
 

@@ -235,6 +235,16 @@ impl Gateway {
         repeat_if_replaced(|| self.try_open_object(address)).await
     }
 
+    /// `None` if there is no such object, or if the caller may not read it.
+    pub(crate) async fn open_if_visible(&self, address: &ObjectAddress) -> S3Result<Option<Object>> {
+        match self.open_object(address).await {
+            Err(error) if matches!(error.code(), S3ErrorCode::NoSuchKey | S3ErrorCode::AccessDenied) => {
+                Ok(None)
+            }
+            opened => opened.map(Some),
+        }
+    }
+
     async fn try_open_object(&self, address: &ObjectAddress) -> S3Result<Object> {
         if !address.can_exist() {
             return Err(no_such_key());

@@ -2,7 +2,7 @@
 
 use futures::{StreamExt, TryStreamExt, stream};
 use quick_xml::escape::escape;
-use s3s::{S3ErrorCode, S3Result};
+use s3s::S3Result;
 
 use crate::auth::request_context::{Gateway, RequestContext};
 use crate::mapping::user_metadata::user_metadata;
@@ -30,12 +30,8 @@ impl Gateway {
         if !shows_metadata && !shows_tags {
             return Ok(xml);
         }
-        let object = match self.open_object(&self.store.root.address_of(&context.bucket, &key)).await {
-            Err(error) if matches!(error.code(), S3ErrorCode::NoSuchKey | S3ErrorCode::AccessDenied) => {
-                return Ok(xml);
-            }
-            opened => opened?,
-        };
+        let address = self.store.root.address_of(&context.bucket, &key);
+        let Some(object) = self.open_if_visible(&address).await? else { return Ok(xml) };
         if shows_metadata {
             let mut metadata = user_metadata(object.headers(), object.default_content_type());
             // The name of a header may have characters that the name of an element can't have.

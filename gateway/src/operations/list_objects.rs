@@ -7,7 +7,7 @@ use s3s::dto::{
     CommonPrefix, EncodingType, ListObjectsInput, ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output,
     Object, ObjectStorageClass, Owner,
 };
-use s3s::{S3ErrorCode, S3Response, S3Result, s3_error};
+use s3s::{S3Response, S3Result, s3_error};
 
 use crate::auth::request_context::{Gateway, RequestContext};
 use crate::error::to_s3_error;
@@ -168,15 +168,8 @@ impl Gateway {
             return Ok(Some(ListedItem::Object { key, file, length }));
         }
         // Ask by the key, not by the file: another file may have replaced it.
-        match self.open_object(&self.store.root.address_of(bucket, &key)).await {
-            Ok(object) => {
-                Ok(Some(ListedItem::Object { key, file: object.attributes, length: object.length }))
-            }
-            Err(error) if matches!(error.code(), S3ErrorCode::NoSuchKey | S3ErrorCode::AccessDenied) => {
-                Ok(None)
-            }
-            Err(error) => Err(error),
-        }
+        let object = self.open_if_visible(&self.store.root.address_of(bucket, &key)).await?;
+        Ok(object.map(|object| ListedItem::Object { key, file: object.attributes, length: object.length }))
     }
 
     pub(crate) async fn list_objects(

@@ -6,6 +6,7 @@ use s3s::{S3Result, s3_error};
 
 use crate::auth::request_context::Gateway;
 use crate::error::to_s3_error;
+use crate::mapping::volumes::is_below;
 use crate::notification_rules::Notifications;
 use crate::webhooks;
 use crate::webhooks::subscriptions::align_queues;
@@ -65,10 +66,7 @@ impl Gateway {
             ));
         }
         let volumes = fs.volumes().await.map_err(to_s3_error)?;
-        match volumes
-            .iter()
-            .find(|volume| volume.path.strip_prefix(&path).is_some_and(|rest| rest.starts_with('/')))
-        {
+        match volumes.iter().find(|volume| is_below(&volume.path, &path)) {
             Some(volume) => Err(s3_error!(
                 NotImplemented,
                 "notifications are not supported for a bucket with a volume inside, such as {}",

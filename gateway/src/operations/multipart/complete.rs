@@ -341,7 +341,7 @@ fn content_record_from_parts(
     let lengths: BTreeSet<u64> = others.iter().map(|piece| piece.stored.part.length).collect();
     let longest = lengths.first().copied().unwrap_or(last.stored.part.length);
     let part = Some(longest).filter(|longest| lengths.len() <= 1 && last.stored.part.length <= *longest);
-    Ok(ContentRecord::for_multipart(etag, sum, part, request_id))
+    Ok(ContentRecord::with_etag(etag, sum, part, request_id))
 }
 
 fn verify_object_checksum(input: &CompleteMultipartUploadInput, sum: Option<&S3Checksum>) -> S3Result<()> {

@@ -82,9 +82,6 @@ impl UploadRecord {
     pub(crate) fn is_open_to(&self, borrower: Option<&Borrower>) -> bool {
         borrower.is_none_or(|borrower| self.borrower.as_deref() == Some(borrower.name()))
     }
-}
-
-impl UploadRecord {
     /// An older gateway would complete the upload without its lock. It can't read a record that lacks the field `key`.
     fn encode(&self) -> bytes::Bytes {
         let record = encode_record(self);

@@ -81,15 +81,8 @@ impl Gateway {
         if !is_file_key || select_symlinks(&self.store.fs, [address.path()].into()).await?.is_empty() {
             return Ok(None);
         }
-        match self.open_object(address).await {
-            Err(error) if matches!(error.code(), S3ErrorCode::NoSuchKey | S3ErrorCode::AccessDenied) => {
-                Ok(None)
-            }
-            opened => {
-                Ok(Some(opened?)
-                    .filter(|object| [VersionId::Null, object.attributes.version_id].contains(&id)))
-            }
-        }
+        let object = self.open_if_visible(address).await?;
+        Ok(object.filter(|object| [VersionId::Null, object.attributes.version_id].contains(&id)))
     }
 
     /// A version of a key, or with `None` the latest one.
