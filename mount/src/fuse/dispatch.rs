@@ -9,12 +9,15 @@ use std::time::Duration;
 use fuser::{FileHandle, FileType, INodeNo, ReplyEntry};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use gfs_client::fs::EntryId;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 
 use crate::caches::kernel_names::Caller;
+use crate::errno::KernelResult;
 use crate::fuse::reply::{forget_unsent, reply_entry};
+use crate::killed::Reply;
 use crate::killed::{Order, wait_until_killed};
 use crate::locks::LockTable;
 use crate::open_files::handles::Access;
@@ -123,15 +126,24 @@ impl FuseHandler {
         self.answer(request, caller, move |tree| async move {
             let parent = tree.view.entry_id(parent);
             let make = Box::pin(tree.make((parent, &name), &wanted, target.as_deref()));
-            let make = async { tree.change_names(caller, &[parent], make).await };
             let send = |reply, made| reply_entry(&tree, reply, made);
-            forget_unsent(
-                &tree,
-                tree.calls_on(parent).run(caller, Order::BeforeLaterCalls, reply, make, send).await,
-            );
+            forget_unsent(&tree, run_name_change(&tree, caller, &[parent], reply, make, send).await);
         });
     }
     pub(super) fn open_listing(&self, handle: FileHandle) -> Option<Arc<OpenDirectory>> {
         self.listings.lock().get(&handle.0).cloned()
     }
+}
+
+/// Runs a call that changes names in `directories`, among the killable calls on the first of them.
+pub(super) async fn run_name_change<R: Reply, T>(
+    tree: &Tree,
+    caller: Caller,
+    directories: &[EntryId],
+    reply: R,
+    change: impl Future<Output = KernelResult<T>>,
+    send: impl FnOnce(R, KernelResult<T>),
+) -> Option<KernelResult<T>> {
+    let change = tree.change_names(caller, directories, change);
+    tree.calls_on(directories[0]).run(caller, Order::BeforeLaterCalls, reply, change, send).await
 }

@@ -28,7 +28,7 @@ use crate::caches::kernel_names::Caller;
 use crate::errno::{KernelResult, into_errno};
 use crate::fuse::capabilities::negotiate;
 use crate::fuse::directory_reply::{reply_names, reply_names_and_attributes};
-use crate::fuse::dispatch::FuseHandler;
+use crate::fuse::dispatch::{FuseHandler, run_name_change};
 use crate::fuse::flags::{cache_flags, file_type_of_mode, sync_scope, to_open_flags};
 use crate::fuse::lock_calls::KernelLock;
 use crate::fuse::reply::{
@@ -234,12 +234,8 @@ impl Filesystem for FuseHandler {
             let id = tree.view.entry_id(ino);
             let parent = tree.view.entry_id(parent);
             let link = Box::pin(tree.link(caller, id, (parent, &name)));
-            let link = async { tree.change_names(caller, &[id, parent], link).await };
             let send = |reply, linked| reply_entry(&tree, reply, linked);
-            forget_unsent(
-                &tree,
-                tree.calls_on(id).run(caller, Order::BeforeLaterCalls, reply, link, send).await,
-            );
+            forget_unsent(&tree, run_name_change(&tree, caller, &[id, parent], reply, link, send).await);
         });
     }
 
@@ -249,15 +245,7 @@ impl Filesystem for FuseHandler {
         self.answer("unlink", caller, move |tree| async move {
             let at = (tree.view.entry_id(parent), name.as_os_str());
             let remove = tree.remove(at, Remove::only_file);
-            tree.calls_on(at.0)
-                .run(
-                    caller,
-                    Order::BeforeLaterCalls,
-                    reply,
-                    Box::pin(tree.change_names(caller, &[at.0], remove)),
-                    reply_empty,
-                )
-                .await;
+            run_name_change(&tree, caller, &[at.0], reply, Box::pin(remove), reply_empty).await;
         });
     }
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -266,15 +254,7 @@ impl Filesystem for FuseHandler {
         self.answer("rmdir", caller, move |tree| async move {
             let at = (tree.view.entry_id(parent), name.as_os_str());
             let remove = tree.remove_directory(at);
-            tree.calls_on(at.0)
-                .run(
-                    caller,
-                    Order::BeforeLaterCalls,
-                    reply,
-                    Box::pin(tree.change_names(caller, &[at.0], remove)),
-                    reply_empty,
-                )
-                .await;
+            run_name_change(&tree, caller, &[at.0], reply, Box::pin(remove), reply_empty).await;
         });
     }
     fn rename(
@@ -295,15 +275,7 @@ impl Filesystem for FuseHandler {
             let from = tree.view.entry_id(parent);
             let to = tree.view.entry_id(new_parent);
             let rename = tree.rename((from, &name), (to, &new_name), flags);
-            tree.calls_on(from)
-                .run(
-                    caller,
-                    Order::BeforeLaterCalls,
-                    reply,
-                    Box::pin(tree.change_names(caller, &[from, to], rename)),
-                    reply_empty,
-                )
-                .await;
+            run_name_change(&tree, caller, &[from, to], reply, Box::pin(rename), reply_empty).await;
         });
     }
 
@@ -348,7 +320,6 @@ impl Filesystem for FuseHandler {
         self.answer("create", caller, move |tree| async move {
             let parent = tree.view.entry_id(parent);
             let create = Box::pin(tree.create(caller, (parent, &name), &wanted, to_open_flags(how)));
-            let create = async { tree.change_names(caller, &[parent], create).await };
             let send = |reply: ReplyCreate, created: KernelResult<(KernelEntry, u64)>| match created {
                 Ok((made, handle)) => {
                     tree.record_answer(&made);
@@ -358,8 +329,7 @@ impl Filesystem for FuseHandler {
                 }
                 Err(error) => reply.error(error),
             };
-            let unsent =
-                tree.calls_on(parent).run(caller, Order::BeforeLaterCalls, reply, create, send).await;
+            let unsent = run_name_change(&tree, caller, &[parent], reply, create, send).await;
             if let Some(Ok((made, handle))) = unsent {
                 tree.files.release_unused_handle(handle);
                 tree.forget(made.entry.id, 1);
