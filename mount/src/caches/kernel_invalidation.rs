@@ -24,7 +24,7 @@ const ANSWERS_MAX: usize = 100_000;
 pub(super) const DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// Tracks the attributes that the kernel has cached, and invalidates them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct KernelCacheInvalidator {
     /// Missing until the file system is mounted.
     notifier: OnceLock<Notifier>,
@@ -49,12 +49,6 @@ impl SentAttributes {
     /// Until when the kernel may use attributes that don't have this checksum.
     fn different_until(&self, checksum: u64) -> Option<Instant> {
         self.earlier_until.max((self.checksum != checksum).then_some(self.last_until))
-    }
-}
-
-impl Default for KernelCacheInvalidator {
-    fn default() -> Self {
-        Self { notifier: OnceLock::new(), answers: Mutex::default() }
     }
 }
 

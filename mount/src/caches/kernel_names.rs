@@ -138,10 +138,10 @@ pub(crate) struct Lookup<'a> {
 }
 
 /// Locked briefly, never across `.await`.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct KernelNames(Mutex<Names>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Names {
     by_id: BoundedCache<EntryId, GivenName, NAMES_MAX>,
     /// The names that the kernel has, also the expired ones.
@@ -153,20 +153,6 @@ struct Names {
     sent: SentNames,
     /// When `sent` was last emptied.
     sent_taken: Option<Instant>,
-}
-
-impl Default for KernelNames {
-    fn default() -> Self {
-        Self(Mutex::new(Names {
-            by_id: BoundedCache::default(),
-            by_name: BoundedCache::default(),
-            contended: BoundedCache::default(),
-            renamed_to: BoundedCache::default(),
-            refusals: BoundedCache::default(),
-            sent: SentNames::default(),
-            sent_taken: None,
-        }))
-    }
 }
 
 impl KernelNames {

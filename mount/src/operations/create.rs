@@ -166,7 +166,8 @@ impl Tree {
         target: Option<&OsStr>,
     ) -> KernelResult<AttributeReport> {
         let update = self.initial_attributes(directory, wanted).await?;
-        self.files.announce_name((directory, utf8_name(new_name)?)).await;
+        let at = (directory, utf8_name(new_name)?);
+        self.files.announce_name(at).await;
         let (major, minor) = split_device(wanted.device);
         let new = match wanted.kind {
             FileType::RegularFile => New::file(),
@@ -178,15 +179,12 @@ impl Tree {
             FileType::BlockDevice => New::block_device(major, minor),
         };
         let asked = Instant::now();
-        let made = self
-            .fs
-            .make((directory, utf8_name(new_name)?), new.changes(update.to_changes(update.mode)))
-            .await;
+        let made = self.fs.make(at, new.changes(update.to_changes(update.mode))).await;
         match made {
             Ok(entry) => {
-                self.directory_cache().record_creation((directory, utf8_name(new_name)?), &entry, asked);
-                self.files.shared.names.insert(entry.id, (directory, utf8_name(new_name)?));
-                self.kernel_names.record_made((directory, utf8_name(new_name)?), &entry);
+                self.directory_cache().record_creation(at, &entry, asked);
+                self.files.shared.names.insert(entry.id, at);
+                self.kernel_names.record_made(at, &entry);
                 if entry.is_directory() {
                     self.delegations.record_new_directory(entry.id, Instant::now());
                 }
@@ -208,13 +206,13 @@ impl Tree {
     ) -> KernelResult<KernelEntry> {
         self.files.announce_file(id).await;
         let asked = Instant::now();
-        let linked = self.fs.hard_link(id, (directory, utf8_name(new_name)?)).await;
-        self.directory_cache()
-            .record_name_change((directory, utf8_name(new_name)?), linked.is_ok().then_some(id));
+        let at = (directory, utf8_name(new_name)?);
+        let linked = self.fs.hard_link(id, at).await;
+        self.directory_cache().record_name_change(at, linked.is_ok().then_some(id));
         self.directory_cache().record_change(id);
         match linked {
             Ok(entry) => {
-                self.kernel_names.record_made((directory, utf8_name(new_name)?), &entry);
+                self.kernel_names.record_made(at, &entry);
                 self.apply_own_change(AttributeReport { entry, asked }).await
             }
             Err(error) if is_not_found(&error) && self.is_gone(id).await => {

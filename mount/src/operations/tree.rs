@@ -182,10 +182,7 @@ impl Tree {
         let Some(file) = self.files.find(id) else { return about };
         let (seen, _) = file.visible_attributes();
         let change = if had_locks { 0 } else { seen.change };
-        let mode = seen.mode;
-        let owner = seen.owner;
-        let group = seen.group;
-        KeptFileInfo { change, is_new, mode, owner, group, ..about }
+        KeptFileInfo { change, is_new, mode: seen.mode, owner: seen.owner, group: seen.group, ..about }
     }
 
     /// Converts an answer of the masters to the form that the kernel gets.

@@ -1,8 +1,9 @@
 //! Stores buffered writes in a new file in the same directory, if another host has changed the original meanwhile.
 
-use gfs_client::fs::{Cause, Changes, Error, New, Result};
+use gfs_client::fs::{Cause, Error, New, Result};
 
 use super::Inode;
+use crate::attributes::update::AttributeUpdate;
 use crate::errno::{cause_of_refusal, is_conflict};
 use crate::open_files::write_buffer::WriteBuffer;
 use crate::unsaved_on_disk::restore::name_for_unsaved_copy;
@@ -16,13 +17,8 @@ impl Inode {
         let (directory, name) = place.unwrap_or_else(|| (shared.view.root, self.id.to_string()));
         let other = name_for_unsaved_copy(&name);
         let seen = self.state.lock().visible_attributes();
-        let mut changes = Changes::new().mode(seen.mode & 0o777);
-        if let Some(owner) = seen.owner {
-            changes = changes.owner(owner);
-        }
-        if let Some(group) = seen.group {
-            changes = changes.group(group);
-        }
+        let owners = AttributeUpdate { owner: seen.owner, group: seen.group, ..AttributeUpdate::default() };
+        let changes = owners.to_changes(Some(seen.mode & 0o777));
         let made = shared.fs.make((directory, other.as_str()), New::file().changes(changes)).await?;
         let file = shared.fs.file_from_attributes(&made)?;
         let (writes, appended) = content.copy_unstored();
