@@ -44,6 +44,6 @@ pub async fn show_cluster(cluster: &dyn Viewed, viewer: &Viewer, uri: &Uri) -> R
 fn closed() -> Response<String> {
     let step = html! { (parts::command("gfs ui")) };
     let text = "To see it in a browser, run this where you are logged in:";
-    let page = layout::bare(parts::empty(Icon::Lock, "This cluster needs a token", text, step));
+    let page = layout::bare(parts::empty(Icon::LOCK, "This cluster needs a token", text, step));
     responses::html(StatusCode::FORBIDDEN, page)
 }

@@ -52,7 +52,7 @@ pub(super) fn show(
         count_of(servers.len() as u64, "chunkserver")
     );
     let scrub_all =
-        html! { @if viewer.is_admin() { (parts::button(Icon::Search, "Scrub all", &Link::ask("scrub"))) } };
+        html! { @if viewer.is_admin() { (parts::button(Icon::SEARCH, "Scrub all", &Link::ask("scrub"))) } };
     html! {
         (parts::heading("Disks", size, scrub_all))
         (gaps(&servers))
@@ -150,7 +150,7 @@ impl Row<'_> {
         if !self.server.alive {
             parts::state(Color::Grey, "silent")
         } else if matches!(state, DiskState::Draining | DiskState::Drained) {
-            html! { span.state.accent { (Icon::Down) (state.name()) } }
+            html! { span.state.accent { (Icon::DOWN) (state.name()) } }
         } else {
             parts::state(self.color(), state.name())
         }
@@ -204,7 +204,7 @@ impl Row<'_> {
         let takes_orders = viewer.is_admin() && self.server.alive && self.color() != Color::Red;
         html! {
             aside #panel .card aria-label="Details" {
-                (parts::panel_heading(Icon::Disk, html! { (server.to_string()) " " (name(&disk.directory)) }, close))
+                (parts::panel_heading(Icon::DISK, html! { (server.to_string()) " " (name(&disk.directory)) }, close))
                 (self.note())
                 @if let Some(health) = disk.health.as_ref().filter(|health| health.scrub.requested) { (progress(&health.scrub)) }
                 dl.facts {
@@ -227,9 +227,9 @@ impl Row<'_> {
                     @if let Some(error) = &health.last_error { (parts::note(Color::Grey, &format!("Last error: {error}"))) }
                     @if takes_orders {
                         div.buttons {
-                            @if !health.draining { (parts::button(Icon::Down, "Drain", &self.link(Link::ask("drain-disk")))) }
-                            @if health.draining || health.failing { (parts::button(Icon::Restore, "Undrain", &self.link(Link::ask("undrain-disk")))) }
-                            (parts::button(Icon::Search, "Scrub", &self.link(Link::ask("scrub"))))
+                            @if !health.draining { (parts::button(Icon::DOWN, "Drain", &self.link(Link::ask("drain-disk")))) }
+                            @if health.draining || health.failing { (parts::button(Icon::RESTORE, "Undrain", &self.link(Link::ask("undrain-disk")))) }
+                            (parts::button(Icon::SEARCH, "Scrub", &self.link(Link::ask("scrub"))))
                         }
                     }
                 }

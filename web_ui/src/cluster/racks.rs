@@ -47,15 +47,15 @@ pub(super) fn show(overview: &ClusterOverview) -> Markup {
                 div.racks.labelled[is_labelled] {
                     @for (rack, servers) in by_rack(overview) { (rack_row(rack, &servers, is_labelled)) }
                     @if overview.chunkservers.is_empty() {
-                        (parts::empty(Icon::Server, "No chunkserver yet", "Files need chunkservers. This shows how to start one:", parts::command("gfs chunkserver --help")))
+                        (parts::empty(Icon::SERVER, "No chunkserver yet", "Files need chunkservers. This shows how to start one:", parts::command("gfs chunkserver --help")))
                     }
                 }
                 p.legend {
                     span { span.swatch.first {} "filled like its disks" }
                     span { (parts::state(Color::Yellow, "warning")) }
                     span { (parts::state(Color::Red, "problem")) }
-                    span { (Icon::Down) "draining" }
-                    span { (Icon::Pause) "in maintenance" }
+                    span { (Icon::DOWN) "draining" }
+                    span { (Icon::PAUSE) "in maintenance" }
                 }
             }
         }

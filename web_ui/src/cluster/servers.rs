@@ -42,8 +42,8 @@ pub(super) fn master_state(master: &MasterOverview) -> String {
 /// What stands out about a server, if anything.
 pub(super) fn icon_of(server: &ChunkserverOverview) -> Option<Icon> {
     match server.color() {
-        Color::Green if server.draining => Some(Icon::Down),
-        Color::Green => server.maintenance_ms.map(|_| Icon::Pause),
+        Color::Green if server.draining => Some(Icon::DOWN),
+        Color::Green => server.maintenance_ms.map(|_| Icon::PAUSE),
         color @ (Color::Grey | Color::Yellow | Color::Red) => Some(Icon::of(color)),
     }
 }
@@ -152,7 +152,7 @@ fn panel(server: &ChunkserverOverview, overview: &ClusterOverview, viewer: &View
     let ask = |action| Link::ask(action).with("server", server.id);
     html! {
         aside #panel .card aria-label="Details" {
-            (parts::panel_heading(Icon::Server, &own_name, close))
+            (parts::panel_heading(Icon::SERVER, &own_name, close))
             @for finding in overview.findings.iter().filter(|finding| finding.subject == own_name) { (parts::note(finding.color(), &finding.text)) }
             @if server.draining { (drain(server)) }
             dl.facts {
@@ -173,10 +173,10 @@ fn panel(server: &ChunkserverOverview, overview: &ClusterOverview, viewer: &View
             }
             @if viewer.is_admin() {
                 div.buttons {
-                    @if server.draining { (parts::button(Icon::Restore, "Cancel drain", &ask("cancel-drain"))) }
-                    @else { (parts::button(Icon::Down, "Drain", &ask("drain"))) }
-                    @if server.maintenance_ms.is_some() { (parts::button(Icon::Check, "End maintenance", &ask("end-maintenance"))) }
-                    @else { (parts::button(Icon::Pause, "Maintenance", &ask("maintenance"))) }
+                    @if server.draining { (parts::button(Icon::RESTORE, "Cancel drain", &ask("cancel-drain"))) }
+                    @else { (parts::button(Icon::DOWN, "Drain", &ask("drain"))) }
+                    @if server.maintenance_ms.is_some() { (parts::button(Icon::CHECK, "End maintenance", &ask("end-maintenance"))) }
+                    @else { (parts::button(Icon::PAUSE, "Maintenance", &ask("maintenance"))) }
                 }
             }
         }

@@ -16,22 +16,22 @@ const GROUPS: [Group; 3] = [
     (
         "Cluster",
         &[
-            (Screen::Overview, Icon::Overview),
-            (Screen::Servers, Icon::Server),
-            (Screen::Disks, Icon::Disk),
-            (Screen::Slow, Icon::Clock),
+            (Screen::Overview, Icon::OVERVIEW),
+            (Screen::Servers, Icon::SERVER),
+            (Screen::Disks, Icon::DISK),
+            (Screen::Slow, Icon::CLOCK),
         ],
     ),
     (
         "Data",
         &[
-            (Screen::Files, Icon::Folder),
-            (Screen::Buckets, Icon::Bucket),
-            (Screen::Trash, Icon::Trash),
-            (Screen::Locks, Icon::Lock),
+            (Screen::Files, Icon::FOLDER),
+            (Screen::Buckets, Icon::BUCKET),
+            (Screen::Trash, Icon::TRASH),
+            (Screen::Locks, Icon::LOCK),
         ],
     ),
-    ("Access", &[(Screen::Links, Icon::Link), (Screen::Keys, Icon::Key), (Screen::Users, Icon::User)]),
+    ("Access", &[(Screen::Links, Icon::LINK), (Screen::Keys, Icon::KEY), (Screen::Users, Icon::USER)]),
 ];
 
 pub(crate) struct Frame<'a> {
@@ -89,17 +89,17 @@ impl Frame<'_> {
     fn who(&self) -> Markup {
         let (icon, title, text) = match self.viewer {
             Viewer::Visitor => {
-                (Icon::Overview, html! { "Read-only" }, html! { code { "gfs ui" } " also manages" })
+                (Icon::OVERVIEW, html! { "Read-only" }, html! { code { "gfs ui" } " also manages" })
             }
-            Viewer::Wall => (Icon::Overview, html! { "Wall screen" }, html! { "read-only" }),
-            Viewer::RootKey(id) => (Icon::Key, name(id), html! { "root key" }),
+            Viewer::Wall => (Icon::OVERVIEW, html! { "Wall screen" }, html! { "read-only" }),
+            Viewer::RootKey(id) => (Icon::KEY, name(id), html! { "root key" }),
             Viewer::Client(identity) | Viewer::LoggedIn(identity) => match &identity.user {
                 Some(user) => (
-                    Icon::User,
+                    Icon::USER,
                     name(&user.name),
                     html! { (user.kind.name()) " \u{b7} " (state_of(identity.mode)) " cluster" },
                 ),
-                None => (Icon::User, html! { "No login" }, html! { (state_of(identity.mode)) " cluster" }),
+                None => (Icon::USER, html! { "No login" }, html! { (state_of(identity.mode)) " cluster" }),
             },
         };
         let has_session = matches!(self.viewer, Viewer::LoggedIn(_) | Viewer::RootKey(_));
@@ -110,7 +110,7 @@ impl Frame<'_> {
                 (parts::expiry_tag(self.viewer.user().and_then(|user| user.expires), ms_of(SystemTime::now())))
             }
             @if has_session {
-                form #logout method="post" action="logout" { button.quiet type="submit" title="Log out" aria-label="Log out" { (Icon::Exit) } }
+                form #logout method="post" action="logout" { button.quiet type="submit" title="Log out" aria-label="Log out" { (Icon::EXIT) } }
             }
         }
     }

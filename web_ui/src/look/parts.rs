@@ -43,7 +43,7 @@ pub(crate) fn command(text: &str) -> Markup {
     html! {
         div.command {
             code { (text.lines().map(escape_controls).collect::<Vec<_>>().join("\n")) }
-            button.quiet type="button" data-copy aria-label="Copy" title="Copy" { (Icon::Copy) }
+            button.quiet type="button" data-copy aria-label="Copy" title="Copy" { (Icon::COPY) }
         }
     }
 }
@@ -99,7 +99,7 @@ pub(crate) fn search(screen: &str, label: &str, query: &Fields, kept: &[&str]) -
     html! {
         form.search action=(screen) role="search" {
             @for name in kept.iter().filter(|name| query.has(name)) { input type="hidden" name=(name) value=(query.text(name)); }
-            (Icon::Search)
+            (Icon::SEARCH)
             input type="search" name="find" value=(query.text("find")) placeholder=(label) aria-label=(label) autocomplete="off" spellcheck="false";
         }
     }
@@ -137,14 +137,14 @@ pub(crate) fn counted_pager(screen: &Link, skipped: usize, left: usize) -> Marku
 
 /// The top of a side panel.
 pub(crate) fn panel_heading(icon: Icon, title: impl Render, close: &Link) -> Markup {
-    html! { header { span.emblem { (icon) } h2 { (title) } a.button.quiet href=(close) data-stay aria-label="Close the details" { (Icon::Cross) } } }
+    html! { header { span.emblem { (icon) } h2 { (title) } a.button.quiet href=(close) data-stay aria-label="Close the details" { (Icon::CROSS) } } }
 }
 
 /// The buttons of a side panel that show and change who may use its entry.
 pub(crate) fn access_buttons(viewer: &Viewer, about: impl Fn(Link) -> Link) -> Markup {
     html! {
-        @if !viewer.is_root_key() { (button(Icon::Shield, "Permissions", &about(Link::ask("permissions")))) }
-        @if viewer.knows_users() { (button(Icon::Eye, "Who can read this?", &about(Link::ask("readers")))) }
+        @if !viewer.is_root_key() { (button(Icon::SHIELD, "Permissions", &about(Link::ask("permissions")))) }
+        @if viewer.knows_users() { (button(Icon::EYE, "Who can read this?", &about(Link::ask("readers")))) }
     }
 }
 

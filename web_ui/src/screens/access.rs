@@ -20,12 +20,12 @@ const SEARCHED_KEYS_MAX: usize = 10_000;
 pub(super) async fn keys(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
     let skipped = parts::skipped_rows(query);
     let keys = context.shell.keys(skipped, ROWS_MAX + 1).await?;
-    let create = parts::main_button(Icon::Plus, "New key", &Link::ask("create-key"));
+    let create = parts::main_button(Icon::PLUS, "New key", &Link::ask("create-key"));
     Ok(html! {
         (parts::heading("Keys", "Programs that speak S3 sign their requests with a key.", create))
         div.card {
             @if keys.is_empty() {
-                (parts::empty(Icon::Key, "No keys yet", "Make a key for each program, with only the paths that it needs.", ""))
+                (parts::empty(Icon::KEY, "No keys yet", "Make a key for each program, with only the paths that it needs.", ""))
             } @else {
                 table {
                     thead { tr { th { "Key" } th.grow.wide { "Rights" } th.extra { "Acts for" } th.number.extra { "Created" } th.actions { span.unseen { "Actions" } } } }
@@ -47,15 +47,15 @@ fn key_row(key: &ListedKey, now_ms: u64) -> Markup {
     };
     html! {
         tr {
-            td.main.tagged { span.row { (Icon::Key) code { (name(&key.id)) } } (expiry_tag(key.expires, now_ms))
+            td.main.tagged { span.row { (Icon::KEY) code { (name(&key.id)) } } (expiry_tag(key.expires, now_ms))
                 @if key.ends_with_user { span.tag.beside { "expires with its user" } }
                 div.narrow { (rights) } }
             td.grow.cut.wide { (rights) }
             td.extra { @if let Some(user) = &key.user { span.short { (name(user)) } } @else { span.muted { "itself" } } }
             td.number.extra.muted { (moment(ms_of(key.created), now_ms)) }
             td.actions {
-                (parts::row_button(Icon::Clock, "Renew", &key.id, &ask("renew-key").with("user", key.user.as_deref().unwrap_or_default())))
-                (parts::row_button(Icon::Trash, "Remove", &key.id, &ask("remove-key")))
+                (parts::row_button(Icon::CLOCK, "Renew", &key.id, &ask("renew-key").with("user", key.user.as_deref().unwrap_or_default())))
+                (parts::row_button(Icon::TRASH, "Remove", &key.id, &ask("remove-key")))
             }
         }
     }
@@ -68,7 +68,7 @@ pub(super) async fn users(context: &Context<'_>, query: &Fields) -> Result<Marku
             "Everybody who reaches it may do everything. To get users, run this on the machine of a master:";
         let step = parts::command("gfs access prepare --data DIRECTORY");
         return Ok(
-            html! { (parts::heading("Users", TEXT, "")) div.card { (parts::empty(Icon::User, "This cluster is unsecured", text, step)) } },
+            html! { (parts::heading("Users", TEXT, "")) div.card { (parts::empty(Icon::USER, "This cluster is unsecured", text, step)) } },
         );
     }
     let mut users = context.fs.admin().list_users().await?;
@@ -80,7 +80,7 @@ pub(super) async fn users(context: &Context<'_>, query: &Fields) -> Result<Marku
         false => Vec::new(),
     };
     Ok(html! {
-        (parts::heading("Users", TEXT, parts::main_button(Icon::Plus, "Add user", &Link::ask("add-user"))))
+        (parts::heading("Users", TEXT, parts::main_button(Icon::PLUS, "Add user", &Link::ask("add-user"))))
         div.card {
             div.toolbar { (parts::search("users", "Name", query, &[])) }
             @if users.is_empty() { p.padded.muted { "No user matches." } } @else {
@@ -123,7 +123,7 @@ fn user_row(context: &Context<'_>, user: &User, keys: &[ListedKey]) -> Markup {
     html! {
         tr {
             td.grow.cut.tagged {
-                span.row { (Icon::User) (name(&user.name)) }
+                span.row { (Icon::USER) (name(&user.name)) }
                 @if is_viewer { span.tag.beside { "you" } }
                 @if is_internal(user) { span.tag.beside title="gfs single serves S3 with this user" { "internal" } }
                 (state_tag(user, keys, context.now_ms))
@@ -134,11 +134,11 @@ fn user_row(context: &Context<'_>, user: &User, keys: &[ListedKey]) -> Markup {
             td.number.wide { (user.gid) }
             td.extra.muted { span.short { (groups.join(", ")) } }
             td.actions { @if !is_internal(user) {
-                @if !is_viewer || user.expires.is_some() { (button(Icon::Clock, "Renew", "renew-user")) }
+                @if !is_viewer || user.expires.is_some() { (button(Icon::CLOCK, "Renew", "renew-user")) }
                 @if !is_viewer {
-                    @if user.is_disabled { (button(Icon::Check, "Enable", "enable-user")) } @else { (button(Icon::Pause, "Disable", "disable-user")) }
-                    (button(Icon::Key, "New token", "new-token"))
-                    (button(Icon::Trash, "Remove", "remove-user"))
+                    @if user.is_disabled { (button(Icon::CHECK, "Enable", "enable-user")) } @else { (button(Icon::PAUSE, "Disable", "disable-user")) }
+                    (button(Icon::KEY, "New token", "new-token"))
+                    (button(Icon::TRASH, "Remove", "remove-user"))
                 }
             } }
         }

@@ -61,11 +61,11 @@ pub(super) async fn files(context: &Context<'_>, query: &Fields) -> Result<Marku
         div data-still { (parts::heading("Affected files", crate::look::values::sentence(&text), "")) }
         @if !is_counted { (parts::note(Color::Grey, "Chunkservers are still reporting, so this list is incomplete.")) }
         div.card {
-            @if files.is_empty() { (parts::empty(Icon::Check, "None found", "These chunks have all their replicas.", "")) } @else {
+            @if files.is_empty() { (parts::empty(Icon::CHECK, "None found", "These chunks have all their replicas.", "")) } @else {
                 table {
                     thead { tr { th.grow { "File" } th { "Worst chunk" } th.number.wide { "Bad chunks" } } }
                     tbody { @for (path, ((color, fault), chunks)) in files.iter().take(ROWS_MAX) { tr {
-                        td.grow.cut { a.row href=(Link::to("files").with("path", path)) title=(escape_controls(path)) { (Icon::File) (name(path)) } }
+                        td.grow.cut { a.row href=(Link::to("files").with("path", path)) title=(escape_controls(path)) { (Icon::FILE) (name(path)) } }
                         td { (parts::state(*color, fault)) }
                         td.number.wide { (show_count(*chunks)) }
                     } } }
@@ -83,15 +83,15 @@ pub(super) async fn quotas(context: &Context<'_>) -> Result<Markup, Failure> {
     Ok(html! {
         (parts::heading("Full quotas", "These directories have refused a change lately, and still would.", ""))
         div.card {
-            @if paths.is_empty() { (parts::empty(Icon::Check, "No quota is full", "All directories take changes again.", "")) } @else {
+            @if paths.is_empty() { (parts::empty(Icon::CHECK, "No quota is full", "All directories take changes again.", "")) } @else {
                 table {
                     thead { tr { th.grow { "Directory" } th.number { "Size" } th.number.wide { "In the trash" } th.wide { "Quota" } th.actions { span.unseen { "Actions" } } } }
                     tbody { @for (path, usage) in paths.iter().zip(&usages) { @if let Ok(usage) = usage { tr {
-                        td.grow.cut { a.row.directory href=(Link::to("files").with("path", path)) { (Icon::Folder) (name(path)) } }
+                        td.grow.cut { a.row.directory href=(Link::to("files").with("path", path)) { (Icon::FOLDER) (name(path)) } }
                         td.number { (show_bytes(usage.bytes)) }
                         td.number.wide { a href=(Link::to("trash").with("find", path)) { (show_bytes(usage.trash_bytes)) } }
                         td.wide { (quota(usage)) }
-                        td.actions { (parts::row_button(Icon::Settings, "Settings", path, &Link::ask("set").with("path", path))) }
+                        td.actions { (parts::row_button(Icon::SETTINGS, "Settings", path, &Link::ask("set").with("path", path))) }
                     } } } }
                 }
             }

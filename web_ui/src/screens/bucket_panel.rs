@@ -64,7 +64,7 @@ pub(super) async fn show(
     let about = |link: Link| link.with("path", path).with("id", bucket.id.raw());
     html! {
         aside #panel .card aria-label="Details" {
-            (parts::panel_heading(Icon::Bucket, name(&bucket.name), close))
+            (parts::panel_heading(Icon::BUCKET, name(&bucket.name), close))
             dl.facts {
                 @if let Some(usage) = usage {
                     (fact("Versions", usage.versioning.to_string()))
@@ -88,8 +88,8 @@ pub(super) async fn show(
                 None => (parts::note(Color::Grey, "Only administrators see its public access and lifecycle here.")),
             }
             div.buttons {
-                a.button href=(Link::to("files").with("path", path)) { (Icon::Folder) "Objects" }
-                (parts::button(Icon::Settings, "Settings", &about(Link::ask("set"))))
+                a.button href=(Link::to("files").with("path", path)) { (Icon::FOLDER) "Objects" }
+                (parts::button(Icon::SETTINGS, "Settings", &about(Link::ask("set"))))
                 (parts::access_buttons(&context.viewer, about))
             }
             (share_links::of_entry(context, path).await)

@@ -22,7 +22,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
     }));
     let rows: Vec<_> = listing.rows.iter().zip(settings.await).collect();
     let (page, chosen) = (Link::to("buckets").with("after", query.text("after")), query.text("bucket"));
-    let create = parts::main_button(Icon::Plus, "New bucket", &Link::ask("create-bucket"));
+    let create = parts::main_button(Icon::PLUS, "New bucket", &Link::ask("create-bucket"));
     let text = html! { "Programs that speak S3 see the directories in " code { (name(context.buckets)) } " as buckets." };
     Ok(html! {
         (parts::heading("Buckets", text, create))
@@ -30,7 +30,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
             div.card {
                 @if context.viewer.knows_users() { (private_switch(context).await) }
                 @if listing.rows.is_empty() {
-                    (parts::empty(Icon::Bucket, "No buckets yet", "Make a bucket, then a key for it. `gfs gateway` serves it.", ""))
+                    (parts::empty(Icon::BUCKET, "No buckets yet", "Make a bucket, then a key for it. `gfs gateway` serves it.", ""))
                 } @else {
                     table {
                         thead { tr {
@@ -58,7 +58,7 @@ async fn private_switch(context: &Context<'_>) -> Markup {
             ("All users can read new buckets that are made through S3 or in a shell.", "Make them private")
         }
     };
-    html! { div.toolbar { span.muted { (text) } (parts::button(Icon::Shield, label, &Link::ask("private-buckets").with("on", !is_on))) } }
+    html! { div.toolbar { span.muted { (text) } (parts::button(Icon::SHIELD, label, &Link::ask("private-buckets").with("on", !is_on))) } }
 }
 
 fn row(
@@ -75,7 +75,7 @@ fn row(
     html! {
         tr.chosen[bucket.name == chosen] {
             td.grow.cut {
-                a.row.directory href=(Link::to("files").with("path", &path)) { (Icon::Bucket) (name(&bucket.name)) }
+                a.row.directory href=(Link::to("files").with("path", &path)) { (Icon::BUCKET) (name(&bucket.name)) }
                 @if !context.viewer.is_in_open_cluster() { (bucket_panel::readers_mark(bucket)) }
                 (volume_mark(bucket))
                 (bucket_panel::marks(usage, settings))
@@ -86,9 +86,9 @@ fn row(
             td.number.extra { (known(usage.and_then(|usage| Some(usage.replication?.to_string())))) }
             td.number.extra { (known(usage.and_then(|usage| usage.trash).map(exact_time))) }
             td.actions {
-                a.button.quiet href=(page.clone().with("bucket", &bucket.name)) data-stay title="Details" aria-label={ "Details " (escape_controls(&bucket.name)) } { (Icon::More) }
-                (parts::row_button(Icon::Settings, "Settings", &bucket.name, &ask("set")))
-                (parts::row_button(Icon::Trash, "Delete", &bucket.name, &ask("delete-bucket")))
+                a.button.quiet href=(page.clone().with("bucket", &bucket.name)) data-stay title="Details" aria-label={ "Details " (escape_controls(&bucket.name)) } { (Icon::MORE) }
+                (parts::row_button(Icon::SETTINGS, "Settings", &bucket.name, &ask("set")))
+                (parts::row_button(Icon::TRASH, "Delete", &bucket.name, &ask("delete-bucket")))
             }
         }
     }

@@ -35,9 +35,9 @@ pub(crate) fn image_type(start: &[u8]) -> Option<&'static str> {
 
 pub(super) fn icon_of(entry: &Attributes) -> Icon {
     match entry {
-        _ if entry.is_directory() => Icon::Folder,
-        _ if entry.is_symlink() => Icon::Link,
-        _ => Icon::File,
+        _ if entry.is_directory() => Icon::FOLDER,
+        _ if entry.is_symlink() => Icon::LINK,
+        _ => Icon::FILE,
     }
 }
 
@@ -54,7 +54,7 @@ pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, c
         return html! {
             @if older.as_ref().is_ok_and(|older| !older.is_empty()) {
                 aside #panel .card aria-label="Details" {
-                    (parts::panel_heading(Icon::Restore, name(chosen), close))
+                    (parts::panel_heading(Icon::RESTORE, name(chosen), close))
                     (versions::list(context, &path, &older))
                 }
             }
@@ -87,12 +87,12 @@ pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, c
                 (fact("Id", html! { code { (entry.id.to_string()) } }))
             }
             div.buttons {
-                @if entry.is_file() { a.button.primary href=(about(Link::to("download"))) download { (Icon::Download) "Download" } }
-                @if entry.is_file() && context.sharing.is_some() { (parts::button(Icon::Link, "Share", &about(Link::ask("share")))) }
-                @if metadata.is_some() { (parts::button(Icon::Tag, "Tags and type", &about(Link::ask("tag")))) }
-                @if !entry.is_symlink() && context.has_settings(&path) { (parts::button(Icon::Settings, "Settings", &about(Link::ask("set")))) }
-                (parts::button(Icon::Rename, "Rename", &about(Link::ask("rename"))))
-                (parts::button(Icon::Trash, "Delete", &about(Link::ask("delete"))))
+                @if entry.is_file() { a.button.primary href=(about(Link::to("download"))) download { (Icon::DOWNLOAD) "Download" } }
+                @if entry.is_file() && context.sharing.is_some() { (parts::button(Icon::LINK, "Share", &about(Link::ask("share")))) }
+                @if metadata.is_some() { (parts::button(Icon::TAG, "Tags and type", &about(Link::ask("tag")))) }
+                @if !entry.is_symlink() && context.has_settings(&path) { (parts::button(Icon::SETTINGS, "Settings", &about(Link::ask("set")))) }
+                (parts::button(Icon::RENAME, "Rename", &about(Link::ask("rename"))))
+                (parts::button(Icon::TRASH, "Delete", &about(Link::ask("delete"))))
                 @if !entry.is_symlink() { (parts::access_buttons(&context.viewer, about)) }
             }
             @if !entry.is_symlink() { (share_links::of_entry(context, &path).await) }

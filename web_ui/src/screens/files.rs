@@ -107,9 +107,9 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
         false => html! {},
     };
     let buttons = html! {
-        @if context.has_settings(path) { (parts::button(Icon::Settings, "Settings", &Link::ask("set").with("path", path).with("id", directory.id.raw()))) }
-        (parts::button(Icon::Plus, "New directory", &Link::ask("mkdir").with("in", path)))
-        button.primary type="button" data-pick { (Icon::Upload) "Upload" }
+        @if context.has_settings(path) { (parts::button(Icon::SETTINGS, "Settings", &Link::ask("set").with("path", path).with("id", directory.id.raw()))) }
+        (parts::button(Icon::PLUS, "New directory", &Link::ask("mkdir").with("in", path)))
+        button.primary type="button" data-pick { (Icon::UPLOAD) "Upload" }
     };
     let in_volume = context
         .volume_of(&directory)
@@ -120,14 +120,14 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
         div.split {
             div #listing .card data-drop=(path) {
                 @if listing.rows.is_empty() && !query.has("find") && !query.has("after") && !query.has("skip") {
-                    (parts::empty(Icon::Upload, "This directory is empty", "Drop files or folders here, or choose Upload.", ""))
+                    (parts::empty(Icon::UPLOAD, "This directory is empty", "Drop files or folders here, or choose Upload.", ""))
                 } @else {
                     div.toolbar {
                         (parts::search("files", "Name begins with", query, &["path", "sort"]))
                         span.muted.wide { "Drop files or folders here to upload them" }
                         div #selection .buttons {
-                            button type="button" data-download-selected { (Icon::Download) "Download selected" }
-                            button type="button" data-ask-selected=(Link::ask("delete-selected").with("in", path)) { (Icon::Trash) "Delete selected" }
+                            button type="button" data-download-selected { (Icon::DOWNLOAD) "Download selected" }
+                            button type="button" data-ask-selected=(Link::ask("delete-selected").with("in", path)) { (Icon::TRASH) "Delete selected" }
                         }
                     }
                     @if listing.is_cut { (parts::note(Color::Yellow, &format!("Only the first {} names are sorted. Search to narrow the list.", show_count(SORTED_MAX as u64)))) }
@@ -191,14 +191,14 @@ fn row(
     let about = |link: Link| link.with("path", &path).with("id", entry.id.raw());
     let details = page.clone().with("file", &entry.name);
     let more = html! {
-        a.button.quiet href=(details) data-stay title="Details" aria-label={ "Details " (escape_controls(&entry.name)) } { (Icon::More) }
+        a.button.quiet href=(details) data-stay title="Details" aria-label={ "Details " (escape_controls(&entry.name)) } { (Icon::MORE) }
     };
     let size = if entry.is_file() { entry.length } else { usage.map(|usage| usage.bytes) };
     html! {
         tr.chosen[entry.name == chosen] {
             td.select { input type="checkbox" name="entry" value={ (entry.id.raw()) "/" (urlencoding::encode(&entry.name).into_owned()) } aria-label={ "Select " (escape_controls(&entry.name)) }; }
             td.grow.cut {
-                @if entry.is_directory() { a.row.directory href=(Link::to("files").with("path", &path)) { (Icon::Folder) (name(&entry.name)) } }
+                @if entry.is_directory() { a.row.directory href=(Link::to("files").with("path", &path)) { (Icon::FOLDER) (name(&entry.name)) } }
                 @else { a.row href=(details) data-stay { (icon_of(entry)) (name(&entry.name)) } }
                 (volume_mark(entry))
             }
@@ -210,11 +210,11 @@ fn row(
                 div.wide {
                     @if entry.is_directory() { (more) }
                     @if entry.is_file() {
-                        a.button.quiet href=(about(Link::to("download"))) download title="Download" aria-label={ "Download " (escape_controls(&entry.name)) } { (Icon::Download) }
+                        a.button.quiet href=(about(Link::to("download"))) download title="Download" aria-label={ "Download " (escape_controls(&entry.name)) } { (Icon::DOWNLOAD) }
                     }
-                    @if entry.is_directory() && context.has_settings(&path) { (parts::row_button(Icon::Settings, "Settings", &entry.name, &about(Link::ask("set")))) }
-                    (parts::row_button(Icon::Rename, "Rename", &entry.name, &about(Link::ask("rename"))))
-                    (parts::row_button(Icon::Trash, "Delete", &entry.name, &about(Link::ask("delete"))))
+                    @if entry.is_directory() && context.has_settings(&path) { (parts::row_button(Icon::SETTINGS, "Settings", &entry.name, &about(Link::ask("set")))) }
+                    (parts::row_button(Icon::RENAME, "Rename", &entry.name, &about(Link::ask("rename"))))
+                    (parts::row_button(Icon::TRASH, "Delete", &entry.name, &about(Link::ask("delete"))))
                 }
             }
         }

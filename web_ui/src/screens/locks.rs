@@ -28,7 +28,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
         (parts::heading("Locks", text, ""))
         div.card {
             @if rows.is_empty() && wanted.is_empty() && skipped == 0 && !list.is_cut {
-                (parts::empty(Icon::Lock, "No file is locked", "Programs take locks on a mount, through an SDK, or with `gfs lock`.", ""))
+                (parts::empty(Icon::LOCK, "No file is locked", "Programs take locks on a mount, through an SDK, or with `gfs lock`.", ""))
             } @else {
                 div.toolbar { (parts::search("locks", "Path, client or user", query, &[])) }
                 @if rows.is_empty() { p.padded.muted { "No lock matches." } } @else {
@@ -53,7 +53,7 @@ fn row(context: &Context<'_>, lock: &ListedLock) -> Markup {
         if lock.user.is_empty() { lock.name.clone() } else { format!("{} ({})", lock.name, lock.user) };
     html! {
         tr {
-            td.grow.cut title=(escape_controls(&path)) { span.row { (Icon::File) (name(&path)) } }
+            td.grow.cut title=(escape_controls(&path)) { span.row { (Icon::FILE) (name(&path)) } }
             td { (state(lock)) }
             td.number.wide.muted { (rough(lock.age_ms)) }
             td.wide { span.tag { (if lock.is_exclusive { "exclusive" } else { "shared" }) (bytes(lock)) } }
@@ -61,7 +61,7 @@ fn row(context: &Context<'_>, lock: &ListedLock) -> Markup {
             td.extra.muted { code { (session) } }
             td.actions {
                 @if context.viewer.is_admin() && !lock.is_waiting && !lock.is_ended {
-                    (parts::row_button(Icon::Cross, "Evict the holder", &session, &Link::ask("end-holder").with("session", lock.session)))
+                    (parts::row_button(Icon::CROSS, "Evict the holder", &session, &Link::ask("end-holder").with("session", lock.session)))
                 }
             }
         }
@@ -70,7 +70,7 @@ fn row(context: &Context<'_>, lock: &ListedLock) -> Markup {
 
 fn state(lock: &ListedLock) -> Markup {
     if lock.is_waiting {
-        html! { span.state.(Color::Grey.name()) { (Icon::Pause) "waiting" } }
+        html! { span.state.(Color::Grey.name()) { (Icon::PAUSE) "waiting" } }
     } else if lock.is_ended {
         parts::state(Color::Yellow, "ended")
     } else if lock.silent_ms >= SILENCE_SHOWN_MS {

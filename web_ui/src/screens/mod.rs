@@ -81,6 +81,6 @@ pub(crate) fn failed(screen: Screen, failure: &Failure) -> Markup {
     let back = html! { a.button href=(Link::to(screen.path())) { "Back to " (screen.title()) } };
     html! {
         (parts::heading(screen.title(), "", ""))
-        div.card { (parts::empty(Icon::Warning, "This can't be shown", &failure.text, back)) }
+        div.card { (parts::empty(Icon::WARNING, "This can't be shown", &failure.text, back)) }
     }
 }

@@ -28,7 +28,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
         false => None,
     };
     let switch = is_on.map(|is_on| {
-        let (icon, label) = if is_on { (Icon::Pause, "Turn off") } else { (Icon::Check, "Turn on") };
+        let (icon, label) = if is_on { (Icon::PAUSE, "Turn off") } else { (Icon::CHECK, "Turn on") };
         parts::button(icon, label, &Link::ask("share-links").with("on", !is_on))
     });
     let text = "Anybody who has a link can download its file without a login.";
@@ -36,9 +36,9 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
         (parts::heading("Share links", text, switch.unwrap_or_default()))
         div.card {
             @if is_on == Some(false) {
-                (parts::empty(Icon::Link, "Share links are off", "Nobody can make one.", ""))
+                (parts::empty(Icon::LINK, "Share links are off", "Nobody can make one.", ""))
             } @else if !has_links {
-                (parts::empty(Icon::Link, "No share links", "After a login, the details of a file have the button Share.", ""))
+                (parts::empty(Icon::LINK, "No share links", "After a login, the details of a file have the button Share.", ""))
             } @else {
                 div.toolbar { (parts::search("links", "Path, user or id", query, &[])) }
                 @if rows.is_empty() { p.padded.muted { "No link matches." } } @else {
@@ -81,7 +81,7 @@ fn maker(link: &ShareLink) -> &str {
 
 fn revoke_button(link: &ShareLink) -> Markup {
     let dialog = Link::ask("revoke-link").with("link", &link.id).with("file", &link.path);
-    parts::row_button(Icon::Cross, "Revoke", &link.id, &dialog)
+    parts::row_button(Icon::CROSS, "Revoke", &link.id, &dialog)
 }
 
 fn pause(link: &ShareLink) -> Markup {
@@ -92,7 +92,7 @@ fn row(link: &ShareLink, now_ms: u64) -> Markup {
     html! {
         tr {
             td.grow.cut title=(escape_controls(&link.path)) {
-                a.row href=(Link::to("files").with("path", &link.path)) { (Icon::File) (name(&link.path)) }
+                a.row href=(Link::to("files").with("path", &link.path)) { (Icon::FILE) (name(&link.path)) }
                 div.narrow { p.reason { "by " (name(maker(link))) } }
                 (pause(link))
             }

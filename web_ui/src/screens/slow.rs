@@ -26,7 +26,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
         (parts::heading("Slow requests", text, html! { a.button href="slow" data-stay { "Refresh" } }))
         div.card data-still {
             @if requests.is_empty() {
-                (parts::empty(Icon::Clock, "No slow requests", "The servers that answer report none. `gfs slow --since 1h` looks further back.", ""))
+                (parts::empty(Icon::CLOCK, "No slow requests", "The servers that answer report none. `gfs slow --since 1h` looks further back.", ""))
             } @else {
                 table {
                     thead { tr { th { "Operation" } th.number { "Took" } th.grow.wide { "Most time went to" } th.extra { "By" } th.number.wide { "Began" } } }

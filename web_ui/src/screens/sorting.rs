@@ -69,7 +69,7 @@ impl Order {
         let direction = if self.is_descending { "descending" } else { "ascending" };
         html! {
             th class=(class) aria-sort=[is_chosen.then_some(direction)] {
-                a href=(link) data-stay { (column.title()) @if is_chosen { (Icon::Down) } }
+                a href=(link) data-stay { (column.title()) @if is_chosen { (Icon::DOWN) } }
             }
         }
     }

@@ -34,12 +34,12 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
     rows.truncate(ROWS_MAX);
     let all = rows.iter().fold(Link::ask("empty"), |link, trashed| link.with("id", trashed.entry.id.raw()));
     let all = all.with("deleted", rows.iter().map(|trashed| trashed.deleted.raw()).max().unwrap_or(0));
-    let buttons = html! { @if !rows.is_empty() { (parts::button(Icon::Trash, label, &all)) } };
+    let buttons = html! { @if !rows.is_empty() { (parts::button(Icon::TRASH, label, &all)) } };
     Ok(html! {
         (parts::heading("Trash", "Deleted and replaced files keep their space until they expire.", buttons))
         div.card {
             @if rows.is_empty() && !query.has("find") && skipped == 0 {
-                (parts::empty(Icon::Trash, "The trash is empty", "What you delete or replace waits here, so that you can restore it.", ""))
+                (parts::empty(Icon::TRASH, "The trash is empty", "What you delete or replace waits here, so that you can restore it.", ""))
             } @else {
                 div.toolbar { (parts::search("trash", "Deleted below this path", query, &[])) }
                 @if rows.is_empty() { p.padded.muted { "Nothing of this path is in the trash." } } @else {
@@ -58,13 +58,13 @@ fn row(trashed: &Trashed, now_ms: u64) -> Markup {
     let ask = |action| Link::ask(action).with("path", &trashed.path).with("id", trashed.entry.id.raw());
     html! {
         tr {
-            td.grow.cut title=(escape_controls(&trashed.path)) { span.row { (if trashed.entry.is_directory() { Icon::Folder } else { Icon::File }) (name(&trashed.path)) } }
+            td.grow.cut title=(escape_controls(&trashed.path)) { span.row { (if trashed.entry.is_directory() { Icon::FOLDER } else { Icon::FILE }) (name(&trashed.path)) } }
             td.extra.muted { code { (trashed.entry.id.to_string()) } }
             td.number.wide.muted { (moment(trashed.deleted.raw(), now_ms)) }
             td.number.wide.muted { (moment(trashed.until.raw(), now_ms)) }
             td.actions {
-                (parts::row_button(Icon::Restore, "Restore", &trashed.path, &ask("restore")))
-                (parts::row_button(Icon::Cross, "Delete for good", &trashed.path, &ask("empty").with("deleted", trashed.deleted.raw())))
+                (parts::row_button(Icon::RESTORE, "Restore", &trashed.path, &ask("restore")))
+                (parts::row_button(Icon::CROSS, "Delete for good", &trashed.path, &ask("empty").with("deleted", trashed.deleted.raw())))
             }
         }
     }

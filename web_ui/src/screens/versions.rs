@@ -70,8 +70,8 @@ fn item(context: &Context<'_>, path: &str, version: &FileVersion) -> Markup {
                 }
             }
             @if !version.is_marker() {
-                a.button.quiet href=(about(Link::to("download"))) download title="Download" aria-label={ "Download version " (id) } { (Icon::Download) }
-                (parts::row_button(Icon::Restore, "Restore version", &id, &about(Link::ask("restore-version"))))
+                a.button.quiet href=(about(Link::to("download"))) download title="Download" aria-label={ "Download version " (id) } { (Icon::DOWNLOAD) }
+                (parts::row_button(Icon::RESTORE, "Restore version", &id, &about(Link::ask("restore-version"))))
             }
         }
     }
@@ -91,7 +91,7 @@ pub(super) async fn deleted_files(context: &Context<'_>, path: &str, prefix: &st
                 tbody {
                     @for marker in deleted.iter().take(ROWS_MAX) {
                         tr {
-                            td.grow.cut { a.row href=(screen.clone().with("file", &marker.key)) data-stay aria-label={ "Versions of " (escape_controls(&marker.key)) } { (Icon::Restore) (name(&marker.key)) } }
+                            td.grow.cut { a.row href=(screen.clone().with("file", &marker.key)) data-stay aria-label={ "Versions of " (escape_controls(&marker.key)) } { (Icon::RESTORE) (name(&marker.key)) } }
                             td.number.muted { (moment(ms_of(marker.modified), context.now_ms)) }
                         }
                     }
