@@ -43,6 +43,8 @@ macro_rules! with_values {
     }};
 }
 
+pub(crate) use {with_flags, with_values};
+
 /// Chains the options that `write` and `begin_file` have in common.
 macro_rules! with_store_options {
     ($call:expr, $options:ident) => {{

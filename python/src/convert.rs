@@ -326,30 +326,17 @@ pub(crate) struct Usage {
 
 impl From<fs::Usage> for Usage {
     fn from(usage: fs::Usage) -> Self {
-        let fs::Usage {
-            files,
-            directories,
-            bytes,
-            entries_max,
-            bytes_max,
-            bytes_left,
-            replication,
-            complete,
-            versions,
-            version_bytes,
-            ..
-        } = usage;
         Self {
-            files,
-            directories,
-            bytes,
-            entries_max,
-            bytes_max,
-            bytes_left,
-            replication,
-            complete,
-            versions,
-            version_bytes,
+            files: usage.files,
+            directories: usage.directories,
+            bytes: usage.bytes,
+            entries_max: usage.entries_max,
+            bytes_max: usage.bytes_max,
+            bytes_left: usage.bytes_left,
+            replication: usage.replication,
+            complete: usage.complete,
+            versions: usage.versions,
+            version_bytes: usage.version_bytes,
         }
     }
 }

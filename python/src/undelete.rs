@@ -5,6 +5,7 @@ use std::time::UNIX_EPOCH;
 use gfs_client::fs::{self, UndeleteOutcome};
 use pyo3::prelude::*;
 
+use crate::connection::{with_flags, with_values};
 use crate::convert::{Path, parse_seconds};
 use crate::runtime::block_on;
 
@@ -43,18 +44,12 @@ impl From<fs::UndeletedPath> for UndeletedPath {
 
 pub(crate) fn run(
     py: Python<'_>,
-    mut undelete: fs::Undelete,
+    undelete: fs::Undelete,
     options: UndeleteOptions,
 ) -> PyResult<Vec<UndeletedPath>> {
-    if let Some(to) = options.to {
-        undelete = undelete.to(to.0);
-    }
-    if let Some(seconds) = options.since {
-        undelete = undelete.since(UNIX_EPOCH + parse_seconds(seconds)?);
-    }
-    if let Some(seconds) = options.as_of {
-        undelete = undelete.as_of(UNIX_EPOCH + parse_seconds(seconds)?);
-    }
-    let undone = block_on(py, if options.dry_run { undelete.dry_run() } else { undelete })?;
+    let undelete = with_values!(undelete, options: to => |to| to.0);
+    let undelete =
+        with_values!(undelete, options: since, as_of => |seconds| UNIX_EPOCH + parse_seconds(seconds)?);
+    let undone = block_on(py, with_flags!(undelete, options: dry_run))?;
     Ok(undone.named.into_iter().chain(undone.below).map(Into::into).collect())
 }
