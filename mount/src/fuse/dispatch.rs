@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use fuser::{FileHandle, FileType, INodeNo, ReplyEntry};
+use fuser::{FileHandle, FileType, INodeNo, ReplyEntry, Request};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use gfs_client::fs::EntryId;
@@ -65,19 +65,20 @@ impl FuseHandler {
     /// Answers a call: at once if nothing has to be waited for, else in the background.
     pub(super) fn answer<F>(
         &self,
-        request: &'static str,
-        caller: Caller,
-        answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static,
+        call: &'static str,
+        request: &Request,
+        answer: impl FnOnce(Arc<Tree>, Caller) -> F + Send + 'static,
     ) where
         F: Future<Output = ()> + Send + 'static,
     {
         let _runtime = self.runtime.enter();
         // Boxed, so that the code that times and spawns an answer is compiled once, not for each kind of call.
-        let answer = move |tree| answer(tree).boxed();
+        let caller = Caller(request.pid());
+        let answer = move |tree| answer(tree, caller).boxed();
         let Some(tree) = self.tree.get() else {
-            return self.answer_when_connected(request, caller, Box::new(answer));
+            return self.answer_when_connected(call, caller, Box::new(answer));
         };
-        self.finish_or_spawn(tree.door().begin_request(request).scope(answer(tree.clone())));
+        self.finish_or_spawn(tree.door().begin_request(call).scope(answer(tree.clone())));
     }
     pub(super) fn finish_or_spawn(&self, answer: impl Future<Output = ()> + Send + 'static) {
         let _runtime = self.runtime.enter();
@@ -90,7 +91,7 @@ impl FuseHandler {
     /// Waits in the background until the cluster is reached, then answers the call.
     fn answer_when_connected(
         &self,
-        request: &'static str,
+        call: &'static str,
         caller: Caller,
         answer: Box<dyn FnOnce(Arc<Tree>) -> BoxFuture<'static, ()> + Send>,
     ) {
@@ -103,13 +104,13 @@ impl FuseHandler {
                 () = wait_until_killed(caller) => return,
             };
             if let Ok(tree) = connected {
-                tree.door().begin_request(request).scope(answer(tree.clone())).await;
+                tree.door().begin_request(call).scope(answer(tree.clone())).await;
             }
         });
     }
     pub(super) fn make(
         &self,
-        caller: Caller,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         target: Option<&OsStr>,
@@ -118,12 +119,12 @@ impl FuseHandler {
     ) {
         let name = name.to_owned();
         let target = target.map(OsStr::to_owned);
-        let request = match (wanted.kind == FileType::Directory, &target) {
+        let call = match (wanted.kind == FileType::Directory, &target) {
             (true, _) => "mkdir",
             (false, Some(_)) => "symlink",
             (false, None) => "mknod",
         };
-        self.answer(request, caller, move |tree| async move {
+        self.answer(call, request, move |tree, caller| async move {
             let parent = tree.view.entry_id(parent);
             let make = Box::pin(tree.make((parent, &name), &wanted, target.as_deref()));
             let send = |reply, made| reply_entry(&tree, reply, made);

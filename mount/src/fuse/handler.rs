@@ -24,7 +24,6 @@ use tokio::time::Instant;
 
 use crate::attributes::conversion::{self, placeholder_attributes};
 use crate::attributes::update::AttributeUpdate;
-use crate::caches::kernel_names::Caller;
 use crate::errno::{KernelResult, into_errno};
 use crate::fuse::capabilities::negotiate;
 use crate::fuse::directory_reply::{reply_names, reply_names_and_attributes};
@@ -58,9 +57,8 @@ impl Filesystem for FuseHandler {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer("lookup", caller, move |tree| async move {
+        self.answer("lookup", request, move |tree, caller| async move {
             // A name that is not UTF-8 can't exist in the cluster.
             let Ok(name) = conversion::utf8_name(&name) else { return reply.error(Errno::ENOENT) };
             if name.len() > NAME_BYTES_MAX as usize {
@@ -94,10 +92,9 @@ impl Filesystem for FuseHandler {
         }
     }
     fn getattr(&self, request: &Request, ino: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
-        let caller = Caller(request.pid());
         // The kernel passes a handle only before a read or seek, not for `fstat`.
         let is_for_read = handle.is_some();
-        self.answer("getattr", caller, move |tree| async move {
+        self.answer("getattr", request, move |tree, caller| async move {
             let stat = tree.stat(caller, tree.view.entry_id(ino), is_for_read);
             let send = |reply, shown| reply_attributes(&tree, reply, shown);
             tree.calls_that_describe(tree.view.entry_id(ino))
@@ -114,8 +111,7 @@ impl Filesystem for FuseHandler {
         _: StatxMask,
         reply: ReplyStatx,
     ) {
-        let caller = Caller(request.pid());
-        self.answer("statx", caller, move |tree| async move {
+        self.answer("statx", request, move |tree, caller| async move {
             let stat = tree.stat(caller, tree.view.entry_id(ino), false);
             let send = |reply: ReplyStatx, shown: KernelResult<KernelEntry>| match shown {
                 Ok(shown) => {
@@ -152,8 +148,7 @@ impl Filesystem for FuseHandler {
         unprivileged: bool,
         reply: ReplyAttr,
     ) {
-        let caller = Caller(request.pid());
-        self.answer("setattr", caller, move |tree| async move {
+        self.answer("setattr", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
             let owner = owner.map(|owner| tree.view.users.apply(owner));
             let group = group.map(|group| tree.view.groups.apply(group));
@@ -176,8 +171,7 @@ impl Filesystem for FuseHandler {
     }
 
     fn readlink(&self, request: &Request, ino: INodeNo, reply: ReplyData) {
-        let caller = Caller(request.pid());
-        self.answer("readlink", caller, move |tree| async move {
+        self.answer("readlink", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
             let send = |reply: ReplyData, target: KernelResult<String>| match tree
                 .refuse_if_gone(caller, id, target)
@@ -200,7 +194,7 @@ impl Filesystem for FuseHandler {
         reply: ReplyEntry,
     ) {
         let Some(kind) = file_type_of_mode(mode) else { return reply.error(Errno::EINVAL) };
-        self.make(Caller(request.pid()), parent, name, None, NewEntry { kind, mode, owner, device }, reply);
+        self.make(request, parent, name, None, NewEntry { kind, mode, owner, device }, reply);
     }
     fn mkdir(
         &self,
@@ -213,7 +207,7 @@ impl Filesystem for FuseHandler {
         reply: ReplyEntry,
     ) {
         let wanted = NewEntry { kind: FileType::Directory, mode, owner, device: 0 };
-        self.make(Caller(request.pid()), parent, name, None, wanted, reply);
+        self.make(request, parent, name, None, wanted, reply);
     }
     fn symlink(
         &self,
@@ -225,12 +219,11 @@ impl Filesystem for FuseHandler {
         reply: ReplyEntry,
     ) {
         let wanted = NewEntry { kind: FileType::Symlink, mode: 0o777, owner, device: 0 };
-        self.make(Caller(request.pid()), parent, name, Some(target.as_os_str()), wanted, reply);
+        self.make(request, parent, name, Some(target.as_os_str()), wanted, reply);
     }
     fn link(&self, request: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer("link", caller, move |tree| async move {
+        self.answer("link", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
             let parent = tree.view.entry_id(parent);
             let link = Box::pin(tree.link(caller, id, (parent, &name)));
@@ -240,18 +233,16 @@ impl Filesystem for FuseHandler {
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer("unlink", caller, move |tree| async move {
+        self.answer("unlink", request, move |tree, caller| async move {
             let at = (tree.view.entry_id(parent), name.as_os_str());
             let remove = tree.remove(at, Remove::only_file);
             run_name_change(&tree, caller, &[at.0], reply, Box::pin(remove), reply_empty).await;
         });
     }
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer("rmdir", caller, move |tree| async move {
+        self.answer("rmdir", request, move |tree, caller| async move {
             let at = (tree.view.entry_id(parent), name.as_os_str());
             let remove = tree.remove_directory(at);
             run_name_change(&tree, caller, &[at.0], reply, Box::pin(remove), reply_empty).await;
@@ -268,10 +259,9 @@ impl Filesystem for FuseHandler {
         _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        let caller = Caller(request.pid());
         let name = name.to_owned();
         let new_name = new_name.to_owned();
-        self.answer("rename", caller, move |tree| async move {
+        self.answer("rename", request, move |tree, caller| async move {
             let from = tree.view.entry_id(parent);
             let to = tree.view.entry_id(new_parent);
             let rename = tree.rename((from, &name), (to, &new_name), flags);
@@ -280,14 +270,13 @@ impl Filesystem for FuseHandler {
     }
 
     fn open(&self, request: &Request, ino: INodeNo, how: OpenFlags, _: bool, reply: ReplyOpen) {
-        let caller = Caller(request.pid());
         let access = if how.acc_mode() == OpenAccMode::O_RDONLY { self.read_access } else { Access::Write };
         let wanted = match how.acc_mode() {
             OpenAccMode::O_RDONLY => rustix::fs::Access::READ_OK,
             OpenAccMode::O_WRONLY => rustix::fs::Access::WRITE_OK,
             OpenAccMode::O_RDWR => rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK,
         };
-        self.answer("open", caller, move |tree| async move {
+        self.answer("open", request, move |tree, caller| async move {
             let open = tree.open(caller, tree.view.entry_id(ino), access, wanted);
             let send = |reply: ReplyOpen, opened| match opened {
                 Ok((handle, caching)) => {
@@ -314,10 +303,9 @@ impl Filesystem for FuseHandler {
         owner: Owner,
         reply: ReplyCreate,
     ) {
-        let caller = Caller(request.pid());
         let name = name.to_owned();
         let wanted = NewEntry { kind: FileType::RegularFile, mode, owner, device: 0 };
-        self.answer("create", caller, move |tree| async move {
+        self.answer("create", request, move |tree, caller| async move {
             let parent = tree.view.entry_id(parent);
             let create = Box::pin(tree.create(caller, (parent, &name), &wanted, to_open_flags(how)));
             let send = |reply: ReplyCreate, created: KernelResult<(KernelEntry, u64)>| match created {
@@ -347,8 +335,7 @@ impl Filesystem for FuseHandler {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let caller = Caller(request.pid());
-        self.answer("read", caller, move |tree| async move {
+        self.answer("read", request, move |tree, caller| async move {
             let read = async { tree.files.handle(handle.0)?.read(offset, size).await };
             tree.calls_on(tree.view.entry_id(ino)).run(caller, Order::Free, reply, read, reply_data).await;
         });
@@ -365,7 +352,6 @@ impl Filesystem for FuseHandler {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let caller = Caller(request.pid());
         let (data, length) = (gfs_proto::buffer::copy_from_slice(data), data.len());
         // Pages of a mapped file are written at their offset, even if the file was opened to append.
         let opened = to_open_flags(opened.0);
@@ -376,7 +362,7 @@ impl Filesystem for FuseHandler {
         let is_direct = !is_page && opened.intersects(OFlags::APPEND | OFlags::DIRECT);
         let synced = sync_scope(opened);
         let unprivileged = how.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
-        self.answer("write", caller, move |tree| async move {
+        self.answer("write", request, move |tree, caller| async move {
             trace::with_timing(|timing| timing.add_bytes(length));
             let write = async {
                 let handle = tree.files.handle(handle.0)?;
@@ -407,8 +393,8 @@ impl Filesystem for FuseHandler {
         owner: LockOwner,
         reply: ReplyEmpty,
     ) {
-        let (caller, locks) = (Caller(request.pid()), self.locks.clone());
-        self.answer("flush", caller, move |tree| async move {
+        let locks = self.locks.clone();
+        self.answer("flush", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
             if let Some(locks) = Locks::if_used(&tree, &locks, id) {
                 locks.begin_close(id, calls::LockOwner(owner.0));
@@ -431,9 +417,8 @@ impl Filesystem for FuseHandler {
         });
     }
     fn fsync(&self, request: &Request, ino: INodeNo, handle: FileHandle, only_data: bool, reply: ReplyEmpty) {
-        let caller = Caller(request.pid());
         let what = if only_data { SaveScope::Data } else { SaveScope::All };
-        self.answer("fsync", caller, move |tree| async move {
+        self.answer("fsync", request, move |tree, caller| async move {
             let save = async { tree.files.handle(handle.0)?.save(ReportingCall::Sync, what).await };
             tree.calls_on(tree.view.entry_id(ino)).run(caller, Order::Free, reply, save, reply_empty).await;
         });
@@ -448,8 +433,8 @@ impl Filesystem for FuseHandler {
         _: bool,
         reply: ReplyEmpty,
     ) {
-        let (caller, locks) = (Caller(request.pid()), self.locks.clone());
-        self.answer("release", caller, move |tree| async move {
+        let locks = self.locks.clone();
+        self.answer("release", request, move |tree, _| async move {
             tree.files.release_handle(handle.0);
             let id = tree.view.entry_id(ino);
             if let Some(locks) = Locks::if_used(&tree, &locks, id) {
@@ -522,13 +507,12 @@ impl Filesystem for FuseHandler {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        let caller = Caller(request.pid());
         // Only plain `fallocate` is supported: the cluster can neither reserve space nor punch holes.
         if !FallocateFlags::from_bits_retain(mode.cast_unsigned()).is_empty() {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let is_root = request.uid() == Some(0);
-        self.answer("fallocate", caller, move |tree| async move {
+        self.answer("fallocate", request, move |tree, caller| async move {
             let allocate = tree.allocate(tree.view.entry_id(ino), handle.0, offset, length, is_root);
             tree.calls_on(tree.view.entry_id(ino))
                 .run(caller, Order::BeforeLaterCalls, reply, allocate, reply_empty)
@@ -537,10 +521,9 @@ impl Filesystem for FuseHandler {
     }
 
     fn opendir(&self, request: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        let caller = Caller(request.pid());
         let number = self.next_listing.fetch_add(1, Ordering::Relaxed);
         let listings = self.listings.clone();
-        self.answer("opendir", caller, move |tree| async move {
+        self.answer("opendir", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
             let send = |reply: ReplyOpen, opened| match opened {
                 Ok(listing) => {
@@ -553,9 +536,8 @@ impl Filesystem for FuseHandler {
         });
     }
     fn readdir(&self, request: &Request, ino: INodeNo, handle: FileHandle, from: u64, reply: ReplyDirectory) {
-        let caller = Caller(request.pid());
         let Some(listing) = self.open_listing(handle) else { return reply.error(Errno::EBADF) };
-        self.answer("readdir", caller, move |tree| async move {
+        self.answer("readdir", request, move |tree, caller| async move {
             reply_names(&tree, caller, &listing, ino, from, reply).await;
         });
     }
@@ -567,9 +549,8 @@ impl Filesystem for FuseHandler {
         from: u64,
         reply: ReplyDirectoryPlus,
     ) {
-        let caller = Caller(request.pid());
         let Some(listing) = self.open_listing(handle) else { return reply.error(Errno::EBADF) };
-        self.answer("readdirplus", caller, move |tree| async move {
+        self.answer("readdirplus", request, move |tree, caller| async move {
             reply_names_and_attributes(&tree, caller, &listing, ino, from, reply).await;
         });
     }
@@ -578,8 +559,7 @@ impl Filesystem for FuseHandler {
         reply.ok();
     }
     fn fsyncdir(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        let caller = Caller(request.pid());
-        self.answer("fsyncdir", caller, move |tree| async move {
+        self.answer("fsyncdir", request, move |tree, caller| async move {
             let save = async {
                 // FUSE doesn't get `sync(2)` calls. As a substitute, `fsync` of the mount's root saves all files.
                 if ino == INodeNo::ROOT {
@@ -594,8 +574,7 @@ impl Filesystem for FuseHandler {
     }
 
     fn statfs(&self, request: &Request, ino: INodeNo, reply: ReplyStatfs) {
-        let caller = Caller(request.pid());
-        self.answer("statfs", caller, move |tree| async move {
+        self.answer("statfs", request, move |tree, caller| async move {
             let count = tree.block_counts_at(tree.view.entry_id(ino));
             tree.calls_on(tree.view.entry_id(ino))
                 .run(caller, Order::Free, reply, count, |reply, counted| match counted {
@@ -622,10 +601,9 @@ impl Filesystem for FuseHandler {
         _: u32,
         reply: ReplyEmpty,
     ) {
-        let caller = Caller(request.pid());
         let name = name.to_owned();
         let value = value.to_vec();
-        self.answer("setxattr", caller, move |tree| async move {
+        self.answer("setxattr", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
             let send = |reply, set| reply_empty(reply, tree.refuse_if_gone(caller, id, set));
             tree.calls_on(id)
@@ -648,9 +626,8 @@ impl Filesystem for FuseHandler {
                 room,
             );
         }
-        let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer("getxattr", caller, move |tree| async move {
+        self.answer("getxattr", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
             let send = |reply, value| reply_xattr(reply, tree.refuse_if_gone(caller, id, value), room);
             tree.calls_that_describe(id)
@@ -659,9 +636,8 @@ impl Filesystem for FuseHandler {
         });
     }
     fn listxattr(&self, request: &Request, ino: INodeNo, room: u32, reply: ReplyXattr) {
-        let caller = Caller(request.pid());
         let is_root = request.uid() == Some(0);
-        self.answer("listxattr", caller, move |tree| async move {
+        self.answer("listxattr", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
             let send = |reply, names| reply_xattr(reply, tree.refuse_if_gone(caller, id, names), room);
             tree.calls_that_describe(id)
@@ -670,9 +646,8 @@ impl Filesystem for FuseHandler {
         });
     }
     fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer("removexattr", caller, move |tree| async move {
+        self.answer("removexattr", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
             let send = |reply, removed| reply_empty(reply, tree.refuse_if_gone(caller, id, removed));
             tree.calls_on(id)

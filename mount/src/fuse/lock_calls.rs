@@ -5,7 +5,6 @@ use gfs_proto::locks::ranges::{LockMode, Span};
 use gfs_proto::locks::{LockKind, LockRange, LockTarget};
 use rustix::process::FlockType;
 
-use crate::caches::kernel_names::Caller;
 use crate::errno::KernelResult;
 use crate::fuse::dispatch::FuseHandler;
 use crate::fuse::reply::reply_empty;
@@ -55,12 +54,11 @@ impl FuseHandler {
     }
 
     pub(super) fn set_lock(&self, request: &Request, lock: KernelLock, waits: bool, reply: ReplyEmpty) {
-        let caller = Caller(request.pid());
         if lock.how == UNLOCKED {
             let (Ok((locks, target)), Some(span)) = (self.locks_for(lock), lock.span) else {
                 return reply.error(Errno::EINVAL);
             };
-            return self.answer("unlock", caller, move |tree| async move {
+            return self.answer("unlock", request, move |tree, caller| async move {
                 let unlock = locks.unlock(target, lock.locker, span);
                 tree.calls_on(target.file).run(caller, Order::Free, reply, unlock, reply_empty).await;
             });
@@ -69,13 +67,13 @@ impl FuseHandler {
             Ok(found) => found,
             Err(error) => return reply.error(error),
         };
-        let Some(request) = call.waiting_request else {
-            return self.answer("lock", caller, move |_| async move {
+        let Some(waiting) = call.waiting_request else {
+            return self.answer("lock", request, move |_, caller| async move {
                 reply_empty(reply, unless(wait_until_killed(caller), locks.lock(call)).await);
             });
         };
         // A wait is not timed: it says nothing about the cluster. It is listed before this call returns, for `interrupt`.
-        match self.locks.begin_wait(request, call.locker.owner) {
+        match self.locks.begin_wait(waiting, call.locker.owner) {
             Ok(wait) => self.finish_or_spawn(async move {
                 reply_empty(reply, unless(wait.until_interrupted(), locks.lock(call)).await);
             }),
@@ -84,12 +82,11 @@ impl FuseHandler {
     }
 
     pub(super) fn test_lock(&self, request: &Request, lock: KernelLock, reply: ReplyLock) {
-        let caller = Caller(request.pid());
         let (locks, call) = match self.lock_call(lock, None) {
             Ok(found) => found,
             Err(error) => return reply.error(error),
         };
-        self.answer("getlk", caller, move |_| async move {
+        self.answer("getlk", request, move |_, caller| async move {
             match unless(wait_until_killed(caller), locks.test(call)).await {
                 Ok(Some(FoundLock { range, pid })) => {
                     let how = if range.mode == LockMode::Exclusive { EXCLUSIVE } else { SHARED };
