@@ -20,6 +20,7 @@
 #![warn(missing_docs, clippy::missing_errors_doc)]
 
 // The layers, from the bottom up; the public calls are in `fs`. The heading of each says which others it may use.
+#[macro_use]
 mod values;
 
 #[macro_use]

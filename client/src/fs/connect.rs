@@ -78,62 +78,35 @@ pub struct Connect {
 }
 
 impl Connect {
-    /// How long a call tries without any progress before it fails; 30 seconds if not set. A transfer that keeps
-    /// moving may take any time. With [`Duration::MAX`], calls wait until the cluster works again.
-    pub fn patience(mut self, time: Duration) -> Self {
-        self.options.patience = time;
-        self
-    }
-    /// When writes are acknowledged: by default once every replica has the data on its disk.
-    pub fn durability(mut self, durability: Durability) -> Self {
-        self.options.durability = durability;
-        self
-    }
-    /// How many MiB one stream may have in flight, from 1 to 64; 8 if not set.
-    pub fn window(mut self, mebibytes: usize) -> Self {
-        self.options.window = mebibytes;
-        self
-    }
-    /// How many bytes all [writers](super::Writer) of the connection may keep in memory, at least 4 MiB; 128 MiB if not
-    /// set. Near this limit, those that keep the most sync early, even if they are idle. At the limit, writes wait.
-    pub fn write_buffer(mut self, bytes: u64) -> Self {
-        self.write_buffer = Some(bytes);
-        self
-    }
-    /// The address of this machine, without a port, as its chunkserver uses it. Replicas on this machine are
-    /// read first. If it is not set, the client recognises the machine's IP addresses and host name.
-    pub fn host(mut self, address: impl Into<String>) -> Self {
-        self.options.host = Some(address.into());
-        self
-    }
-    /// How old the answer to a lookup may be; zero if not set. With more, shadows and followers answer too, even
-    /// while there is no leader. A client never sees a state that is older than one it has seen.
-    pub fn max_staleness(mut self, age: Duration) -> Self {
-        self.options.max_staleness = age;
-        self
-    }
-    /// Logs in with this token instead of a saved one. If the cluster rotates its CA, this
-    /// connection keeps working, but the program's token becomes outdated. Prefer [`Connect::token_file`], which
-    /// is updated.
-    pub fn token(mut self, token: Token) -> Self {
-        self.tokens = Some(TokenSource::Given(token));
-        self
-    }
-    /// Logs in with a token from this file instead of the usual ones.
-    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.tokens = Some(TokenSource::File(path.into()));
-        self
-    }
-    /// Makes all calls as this user. Needs the token of a gateway.
-    pub fn acting_for(mut self, user: impl Into<String>) -> Self {
-        self.acting_for = Some(user.into());
-        self
-    }
-    /// Uses another network, clock and source of randomness than those of the machine, as simulations do. The
-    /// machine's token files are not used then.
-    pub fn environment(mut self, environment: &Environment) -> Self {
-        self.environment = Some(environment.clone());
-        self
+    setters! {
+        /// How long a call tries without any progress before it fails; 30 seconds if not set. A transfer that keeps
+        /// moving may take any time. With [`Duration::MAX`], calls wait until the cluster works again.
+        pub fn patience(self, time: Duration) => self.options.patience = time;
+        /// When writes are acknowledged: by default once every replica has the data on its disk.
+        pub fn durability(self, durability: Durability) => self.options.durability = durability;
+        /// How many MiB one stream may have in flight, from 1 to 64; 8 if not set.
+        pub fn window(self, mebibytes: usize) => self.options.window = mebibytes;
+        /// How many bytes all [writers](super::Writer) of the connection may keep in memory, at least 4 MiB; 128 MiB if not
+        /// set. Near this limit, those that keep the most sync early, even if they are idle. At the limit, writes wait.
+        pub fn write_buffer(self, bytes: u64) => self.write_buffer = Some(bytes);
+        /// The address of this machine, without a port, as its chunkserver uses it. Replicas on this machine are
+        /// read first. If it is not set, the client recognises the machine's IP addresses and host name.
+        pub fn host(self, address: impl Into<String>) => self.options.host = Some(address.into());
+        /// How old the answer to a lookup may be; zero if not set. With more, shadows and followers answer too, even
+        /// while there is no leader. A client never sees a state that is older than one it has seen.
+        pub fn max_staleness(self, age: Duration) => self.options.max_staleness = age;
+        /// Logs in with this token instead of a saved one. If the cluster rotates its CA, this
+        /// connection keeps working, but the program's token becomes outdated. Prefer [`Connect::token_file`], which
+        /// is updated.
+        pub fn token(self, token: Token) => self.tokens = Some(TokenSource::Given(token));
+        /// Logs in with a token from this file instead of the usual ones.
+        pub fn token_file(self, path: impl Into<PathBuf>) =>
+            self.tokens = Some(TokenSource::File(path.into()));
+        /// Makes all calls as this user. Needs the token of a gateway.
+        pub fn acting_for(self, user: impl Into<String>) => self.acting_for = Some(user.into());
+        /// Uses another network, clock and source of randomness than those of the machine, as simulations do. The
+        /// machine's token files are not used then.
+        pub fn environment(self, environment: &Environment) => self.environment = Some(environment.clone());
     }
 
     async fn run(self) -> Result<Gfs> {

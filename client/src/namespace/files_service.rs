@@ -30,21 +30,14 @@ impl Names {
     pub fn new() -> Self {
         Self::default()
     }
-    /// Only names after this one in the sorted order. This name itself need not exist.
-    pub fn after(mut self, name: impl Into<String>) -> Self {
-        self.after = name.into();
-        self
-    }
-    /// Only names that begin with this.
-    pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
-        self.prefix = prefix.into();
-        self
-    }
-    /// How many entries to fetch at a time. Useful if the caller will not need all entries. By default the
-    /// master chooses.
-    pub fn page_size(mut self, entries: u32) -> Self {
-        self.page_size = entries;
-        self
+    setters! {
+        /// Only names after this one in the sorted order. This name itself need not exist.
+        pub fn after(self, name: impl Into<String>) => self.after = name.into();
+        /// Only names that begin with this.
+        pub fn prefix(self, prefix: impl Into<String>) => self.prefix = prefix.into();
+        /// How many entries to fetch at a time. Useful if the caller will not need all entries. By default the
+        /// master chooses.
+        pub fn page_size(self, entries: u32) => self.page_size = entries;
     }
     /// Another name for [`Names::page_size`].
     pub fn page(self, entries: u32) -> Self {

@@ -32,57 +32,29 @@ impl Search {
     pub fn new() -> Self {
         Self::default()
     }
-    /// Only names that match this pattern.
-    pub fn name(mut self, pattern: impl Into<String>) -> Self {
-        self.0.name = pattern.into();
-        self
-    }
-    /// Only entries whose path below the start of the search matches this pattern, such as `/2026-*/*.log`.
-    pub fn path(mut self, pattern: impl Into<String>) -> Self {
-        self.0.path = pattern.into();
-        self
-    }
-    /// Only entries of this kind. Call this several times to allow several kinds.
-    pub fn kind(mut self, kind: Kind) -> Self {
-        self.0.kinds.push(pb::FileKind::from(kind).into());
-        self
-    }
-    /// Only files of at least this many bytes.
-    pub fn length_min(mut self, bytes: u64) -> Self {
-        self.0.length_min = Some(bytes);
-        self
-    }
-    /// Only files of at most this many bytes.
-    pub fn length_max(mut self, bytes: u64) -> Self {
-        self.0.length_max = Some(bytes);
-        self
-    }
-    /// Only entries that were modified at this time or later.
-    pub fn modified_since(mut self, time: SystemTime) -> Self {
-        self.0.modified_min_ns = Some(to_ns(time));
-        self
-    }
-    /// Only entries that were modified at this time or earlier.
-    pub fn modified_until(mut self, time: SystemTime) -> Self {
-        self.0.modified_max_ns = Some(to_ns(time));
-        self
-    }
-    /// How many levels below the start to search. With 1, only the entries directly in the directory are
-    /// found. 0: no limit.
-    pub fn depth_max(mut self, levels: u32) -> Self {
-        self.0.depth_max = levels;
-        self
-    }
-    /// Only entries that the search visits after this path below its start, such as `/2026/a`. It need not exist.
-    pub fn after(mut self, path: impl Into<String>) -> Self {
-        self.0.after = path.into();
-        self
-    }
-    /// Also returns each directory that the search can't enter because the user may not list it, marked as
-    /// [`Found::closed`]. Without this, and on masters of an older release, the search passes over them.
-    pub fn report_closed(mut self) -> Self {
-        self.0.report_closed = true;
-        self
+    setters! {
+        /// Only names that match this pattern.
+        pub fn name(self, pattern: impl Into<String>) => self.0.name = pattern.into();
+        /// Only entries whose path below the start of the search matches this pattern, such as `/2026-*/*.log`.
+        pub fn path(self, pattern: impl Into<String>) => self.0.path = pattern.into();
+        /// Only entries of this kind. Call this several times to allow several kinds.
+        pub fn kind(self, kind: Kind) => self.0.kinds.push(pb::FileKind::from(kind).into());
+        /// Only files of at least this many bytes.
+        pub fn length_min(self, bytes: u64) => self.0.length_min = Some(bytes);
+        /// Only files of at most this many bytes.
+        pub fn length_max(self, bytes: u64) => self.0.length_max = Some(bytes);
+        /// Only entries that were modified at this time or later.
+        pub fn modified_since(self, time: SystemTime) => self.0.modified_min_ns = Some(to_ns(time));
+        /// Only entries that were modified at this time or earlier.
+        pub fn modified_until(self, time: SystemTime) => self.0.modified_max_ns = Some(to_ns(time));
+        /// How many levels below the start to search. With 1, only the entries directly in the directory are
+        /// found. 0: no limit.
+        pub fn depth_max(self, levels: u32) => self.0.depth_max = levels;
+        /// Only entries that the search visits after this path below its start, such as `/2026/a`. It need not exist.
+        pub fn after(self, path: impl Into<String>) => self.0.after = path.into();
+        /// Also returns each directory that the search can't enter because the user may not list it, marked as
+        /// [`Found::closed`]. Without this, and on masters of an older release, the search passes over them.
+        pub fn report_closed(self) => self.0.report_closed = true;
     }
 
     pub(crate) fn first_after(&self) -> String {

@@ -39,46 +39,27 @@ impl Changes {
         })
     }
 
-    /// Sets the permission bits with set-uid, set-gid and sticky bit.
-    pub fn mode(mut self, mode: u32) -> Self {
-        self.0.mode = Some(mode);
-        self
-    }
-    /// Sets the user id of the owner.
-    pub fn owner(mut self, owner: u32) -> Self {
-        self.0.owner = Some(owner);
-        self
-    }
-    /// Sets the group id.
-    pub fn group(mut self, group: u32) -> Self {
-        self.0.group = Some(group);
-        self
-    }
-    /// Sets the modification time, from 1678 to 2262. The next change of the content replaces it.
-    pub fn modified(mut self, time: SystemTime) -> Self {
-        (self.0.modified_ns, self.0.modified_now) = (Some(to_ns(time)), false);
-        self
-    }
-    /// Sets the modification time to the present, on the masters' clock.
-    pub fn modified_now(mut self) -> Self {
-        (self.0.modified_ns, self.0.modified_now) = (None, true);
-        self
-    }
-    /// Sets the access time, from 1678 to 2262.
-    pub fn accessed(mut self, time: SystemTime) -> Self {
-        (self.0.accessed_ns, self.0.accessed_now) = (Some(to_ns(time)), false);
-        self
-    }
-    /// Sets the access time to the present, on the masters' clock.
-    pub fn accessed_now(mut self) -> Self {
-        (self.0.accessed_ns, self.0.accessed_now) = (None, true);
-        self
-    }
-    /// Sets the wanted number of replicas of a file, or of new files below a directory. With `None`, a
-    /// directory above decides.
-    pub fn replication(mut self, replicas: impl Into<Option<u32>>) -> Self {
-        self.0.replication = Some(replicas.into().unwrap_or(0));
-        self
+    setters! {
+        /// Sets the permission bits with set-uid, set-gid and sticky bit.
+        pub fn mode(self, mode: u32) => self.0.mode = Some(mode);
+        /// Sets the user id of the owner.
+        pub fn owner(self, owner: u32) => self.0.owner = Some(owner);
+        /// Sets the group id.
+        pub fn group(self, group: u32) => self.0.group = Some(group);
+        /// Sets the modification time, from 1678 to 2262. The next change of the content replaces it.
+        pub fn modified(self, time: SystemTime) =>
+            (self.0.modified_ns, self.0.modified_now) = (Some(to_ns(time)), false);
+        /// Sets the modification time to the present, on the masters' clock.
+        pub fn modified_now(self) => (self.0.modified_ns, self.0.modified_now) = (None, true);
+        /// Sets the access time, from 1678 to 2262.
+        pub fn accessed(self, time: SystemTime) =>
+            (self.0.accessed_ns, self.0.accessed_now) = (Some(to_ns(time)), false);
+        /// Sets the access time to the present, on the masters' clock.
+        pub fn accessed_now(self) => (self.0.accessed_ns, self.0.accessed_now) = (None, true);
+        /// Sets the wanted number of replicas of a file, or of new files below a directory. With `None`, a
+        /// directory above decides.
+        pub fn replication(self, replicas: impl Into<Option<u32>>) =>
+            self.0.replication = Some(replicas.into().unwrap_or(0));
     }
     /// Sets how long the entry, and everything below it, stays in the trash after it is deleted. With `None`,
     /// a directory above decides.
@@ -101,28 +82,20 @@ impl Changes {
         let what = "the masters are too old for erasure coding: upgrade them";
         Err(gfs_types::Error::NotUpgraded { what: what.to_owned() })
     }
-    /// Sets the maximum number of files and directories below a directory. `None` means no limit.
-    pub fn entries_max(mut self, entries: impl Into<Option<u64>>) -> Self {
-        self.0.entries_max = Some(entries.into().unwrap_or(0));
-        self
-    }
-    /// Sets the maximum number of bytes of all files below a directory, not multiplied by their replicas.
-    /// `None` means no limit.
-    pub fn bytes_max(mut self, bytes: impl Into<Option<u64>>) -> Self {
-        self.0.bytes_max = Some(bytes.into().unwrap_or(0));
-        self
-    }
+    setters! {
+        /// Sets the maximum number of files and directories below a directory. `None` means no limit.
+        pub fn entries_max(self, entries: impl Into<Option<u64>>) =>
+            self.0.entries_max = Some(entries.into().unwrap_or(0));
+        /// Sets the maximum number of bytes of all files below a directory, not multiplied by their replicas.
+        /// `None` means no limit.
+        pub fn bytes_max(self, bytes: impl Into<Option<u64>>) =>
+            self.0.bytes_max = Some(bytes.into().unwrap_or(0));
 
-    /// Gives a file that is written into a locked directory this retention instead of the directory's default. Elsewhere
-    /// the call fails. [`Gfs::retain`](crate::fs::Gfs::retain) changes the retention of an existing file.
-    pub fn retention(mut self, retention: Retention) -> Self {
-        self.0.retention = Some(retention.to_message());
-        self
-    }
-    /// Like [`Changes::retention`], for the legal hold.
-    pub fn legal_hold(mut self, is_on: bool) -> Self {
-        self.0.legal_hold = Some(is_on);
-        self
+        /// Gives a file that is written into a locked directory this retention instead of the directory's default. Elsewhere
+        /// the call fails. [`Gfs::retain`](crate::fs::Gfs::retain) changes the retention of an existing file.
+        pub fn retention(self, retention: Retention) => self.0.retention = Some(retention.to_message());
+        /// Like [`Changes::retention`], for the legal hold.
+        pub fn legal_hold(self, is_on: bool) => self.0.legal_hold = Some(is_on);
     }
     /// Fails if the masters have named a file without its retention or legal hold: older ones ignore these fields.
     pub(crate) fn check_lock_is_kept(&self, named: Attributes) -> gfs_types::Result<Attributes> {
@@ -292,30 +265,17 @@ impl RemoveOptions {
     pub fn new() -> Self {
         Self::default()
     }
-    /// Also removes a directory with everything in it.
-    pub fn recursive(mut self) -> Self {
-        self.recursive = true;
-        self
-    }
-    /// Refuses directories, as `unlink` does.
-    pub fn only_file(mut self) -> Self {
-        (self.only_file, self.only_directory) = (true, false);
-        self
-    }
-    /// Refuses everything but directories, as `rmdir` does.
-    pub fn only_directory(mut self) -> Self {
-        (self.only_file, self.only_directory) = (false, true);
-        self
-    }
-    /// Removes the entry for good instead of moving it to the trash: it can't be restored.
-    pub fn forever(mut self) -> Self {
-        self.forever = true;
-        self
-    }
-    /// Deletes the entry only if it meets this condition.
-    pub fn only_if(mut self, condition: Condition) -> Self {
-        self.condition = Some(condition);
-        self
+    setters! {
+        /// Also removes a directory with everything in it.
+        pub fn recursive(self) => self.recursive = true;
+        /// Refuses directories, as `unlink` does.
+        pub fn only_file(self) => (self.only_file, self.only_directory) = (true, false);
+        /// Refuses everything but directories, as `rmdir` does.
+        pub fn only_directory(self) => (self.only_file, self.only_directory) = (false, true);
+        /// Removes the entry for good instead of moving it to the trash: it can't be restored.
+        pub fn forever(self) => self.forever = true;
+        /// Deletes the entry only if it meets this condition.
+        pub fn only_if(self, condition: Condition) => self.condition = Some(condition);
     }
 }
 
@@ -340,26 +300,17 @@ impl MoveOptions {
     pub fn new() -> Self {
         Self::default()
     }
-    /// Whether an entry at the target may be replaced. The replaced entry goes to the trash in the same step.
-    pub fn replace(mut self, replace: bool) -> Self {
-        self.replace = replace;
-        self
-    }
-    /// The target must exist, and is replaced only if it meets this condition.
-    pub fn replace_only(mut self, condition: Condition) -> Self {
-        (self.replace, self.condition) = (true, Some(condition));
-        self
-    }
-    /// Sets attributes of the moved entry in the same step.
-    pub fn changes(mut self, changes: Changes) -> Self {
-        self.changes = changes;
-        self
-    }
-    /// The final length of a moved file. The masters don't check it: set it only if this program has just
-    /// written the file and no other program has.
-    pub fn length(mut self, length: u64) -> Self {
-        self.length = Some(length);
-        self
+    setters! {
+        /// Whether an entry at the target may be replaced. The replaced entry goes to the trash in the same step.
+        pub fn replace(self, replace: bool) => self.replace = replace;
+        /// The target must exist, and is replaced only if it meets this condition.
+        pub fn replace_only(self, condition: Condition) =>
+            (self.replace, self.condition) = (true, Some(condition));
+        /// Sets attributes of the moved entry in the same step.
+        pub fn changes(self, changes: Changes) => self.changes = changes;
+        /// The final length of a moved file. The masters don't check it: set it only if this program has just
+        /// written the file and no other program has.
+        pub fn length(self, length: u64) => self.length = Some(length);
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! May use: nothing beside it.
 
+#[macro_use]
+mod setters;
+
 pub(crate) mod address;
 pub(crate) mod attributes;
 pub(crate) mod changes;

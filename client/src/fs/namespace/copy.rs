@@ -33,20 +33,14 @@ impl fmt::Debug for Copy {
 }
 
 impl Copy {
-    /// Replaces the file that is at the new path, if there is one. It goes to the trash in the same step.
-    pub fn replace(mut self) -> Self {
-        self.replaces = true;
-        self
-    }
-    /// Also makes the missing directories of the new path.
-    pub fn parents(mut self) -> Self {
-        self.parents = true;
-        self
-    }
-    /// While a large tree is copied, calls a function with the number of names and chunks that are done.
-    pub fn progress(mut self, report: impl Fn(u64) + Send + Sync + 'static) -> Self {
-        self.progress = Arc::new(report);
-        self
+    setters! {
+        /// Replaces the file that is at the new path, if there is one. It goes to the trash in the same step.
+        pub fn replace(self) => self.replaces = true;
+        /// Also makes the missing directories of the new path.
+        pub fn parents(self) => self.parents = true;
+        /// While a large tree is copied, calls a function with the number of names and chunks that are done.
+        pub fn progress(self, report: impl Fn(u64) + Send + Sync + 'static) =>
+            self.progress = Arc::new(report);
     }
     /// Makes the copy, and returns its id.
     ///

@@ -39,31 +39,18 @@ pub struct List {
 }
 
 impl List {
-    /// Only names that begin with this.
-    pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
-        self.names = self.names.prefix(prefix);
-        self
-    }
-    /// Only names that are sorted after this one. It need not exist.
-    pub fn after(mut self, name: impl Into<String>) -> Self {
-        self.names = self.names.after(name);
-        self
-    }
-    /// Also fetches an extended attribute of each entry, if its value is at most 1 KiB long. Up to four can be fetched.
-    pub fn extended(mut self, name: impl Into<String>) -> Self {
-        self.names = self.names.extended(name);
-        self
-    }
-    /// Also fetches all extended attributes, and the [first chunk](Attributes::first_chunk) of each file. Masters before 0.17.0
-    /// send neither: see [`Attributes::has_all_extended`].
-    pub fn with_details(mut self) -> Self {
-        self.names.with_details = true;
-        self
-    }
-    /// How many entries [`List::stream`] fetches at a time, for callers that don't need all. By default the master chooses.
-    pub fn page_size(mut self, entries: u32) -> Self {
-        self.names = self.names.page_size(entries);
-        self
+    setters! {
+        /// Only names that begin with this.
+        pub fn prefix(self, prefix: impl Into<String>) => self.names = self.names.prefix(prefix);
+        /// Only names that are sorted after this one. It need not exist.
+        pub fn after(self, name: impl Into<String>) => self.names = self.names.after(name);
+        /// Also fetches an extended attribute of each entry, if its value is at most 1 KiB long. Up to four can be fetched.
+        pub fn extended(self, name: impl Into<String>) => self.names = self.names.extended(name);
+        /// Also fetches all extended attributes, and the [first chunk](Attributes::first_chunk) of each file. Masters before 0.17.0
+        /// send neither: see [`Attributes::has_all_extended`].
+        pub fn with_details(self) => self.names.with_details = true;
+        /// How many entries [`List::stream`] fetches at a time, for callers that don't need all. By default the master chooses.
+        pub fn page_size(self, entries: u32) => self.names = self.names.page_size(entries);
     }
     /// The entries one after the other, for directories that are too large for the memory.
     pub fn stream(self) -> BoxStream<'static, Result<Attributes>> {
@@ -85,53 +72,32 @@ pub struct Find {
 }
 
 impl Find {
-    fn add_condition(self, add_condition: impl FnOnce(Search) -> Search) -> Self {
-        Self { search: add_condition(self.search), ..self }
-    }
     /// Replaces all conditions, for programs that search several trees in the same way.
     pub fn matching(self, search: Search) -> Self {
         Self { search, ..self }
     }
-    /// Only names that match this pattern, such as `*.log`. `*` stands for any characters, `?` for one, and `[a-z]` for
-    /// one of these.
-    pub fn name(self, pattern: impl Into<String>) -> Self {
-        self.add_condition(|search| search.name(pattern))
-    }
-    /// Only entries whose path below the start matches this pattern, such as `/2026-*/*.log`.
-    pub fn path(self, pattern: impl Into<String>) -> Self {
-        self.add_condition(|search| search.path(pattern))
-    }
-    /// Only entries of this kind. Call this several times to allow several kinds.
-    pub fn kind(self, kind: Kind) -> Self {
-        self.add_condition(|search| search.kind(kind))
-    }
-    /// Only files of at least this many bytes.
-    pub fn length_min(self, bytes: u64) -> Self {
-        self.add_condition(|search| search.length_min(bytes))
-    }
-    /// Only files of at most this many bytes.
-    pub fn length_max(self, bytes: u64) -> Self {
-        self.add_condition(|search| search.length_max(bytes))
-    }
-    /// Only entries that were modified at this time or later.
-    pub fn modified_since(self, time: SystemTime) -> Self {
-        self.add_condition(|search| search.modified_since(time))
-    }
-    /// Only entries that were modified at this time or earlier.
-    pub fn modified_until(self, time: SystemTime) -> Self {
-        self.add_condition(|search| search.modified_until(time))
-    }
-    /// How many directory levels to search: 1 finds only the entries directly in the start directory.
-    pub fn depth_max(self, levels: u32) -> Self {
-        self.add_condition(|search| search.depth_max(levels))
-    }
-    /// Only entries that the search visits after this path below its start, such as `/2026/a`. It need not exist.
-    pub fn after(self, path: impl Into<String>) -> Self {
-        self.add_condition(|search| search.after(path))
-    }
-    /// Also returns the directories that the user may not enter, as [`Search::report_closed`] describes.
-    pub fn report_closed(self) -> Self {
-        self.add_condition(Search::report_closed)
+    setters! {
+        /// Only names that match this pattern, such as `*.log`. `*` stands for any characters, `?` for one, and `[a-z]` for
+        /// one of these.
+        pub fn name(self, pattern: impl Into<String>) => self.search = self.search.name(pattern);
+        /// Only entries whose path below the start matches this pattern, such as `/2026-*/*.log`.
+        pub fn path(self, pattern: impl Into<String>) => self.search = self.search.path(pattern);
+        /// Only entries of this kind. Call this several times to allow several kinds.
+        pub fn kind(self, kind: Kind) => self.search = self.search.kind(kind);
+        /// Only files of at least this many bytes.
+        pub fn length_min(self, bytes: u64) => self.search = self.search.length_min(bytes);
+        /// Only files of at most this many bytes.
+        pub fn length_max(self, bytes: u64) => self.search = self.search.length_max(bytes);
+        /// Only entries that were modified at this time or later.
+        pub fn modified_since(self, time: SystemTime) => self.search = self.search.modified_since(time);
+        /// Only entries that were modified at this time or earlier.
+        pub fn modified_until(self, time: SystemTime) => self.search = self.search.modified_until(time);
+        /// How many directory levels to search: 1 finds only the entries directly in the start directory.
+        pub fn depth_max(self, levels: u32) => self.search = self.search.depth_max(levels);
+        /// Only entries that the search visits after this path below its start, such as `/2026/a`. It need not exist.
+        pub fn after(self, path: impl Into<String>) => self.search = self.search.after(path);
+        /// Also returns the directories that the user may not enter, as [`Search::report_closed`] describes.
+        pub fn report_closed(self) => self.search = self.search.report_closed();
     }
     /// The entries one after the other, for results that are too large for the memory.
     pub fn stream(self) -> BoxStream<'static, Result<Found>> {

@@ -28,35 +28,20 @@ pub struct Remove {
 }
 
 impl Remove {
-    /// Also removes a directory with everything in it. Below a directory with versions, this removes file by file.
-    pub fn recursive(mut self) -> Self {
-        self.options = self.options.recursive();
-        self
-    }
-    /// Removes the entry for good instead of moving it to the trash: it can't be restored.
-    pub fn forever(mut self) -> Self {
-        self.options = self.options.forever();
-        self
-    }
-    /// Refuses directories.
-    pub fn only_file(mut self) -> Self {
-        self.options = self.options.only_file();
-        self
-    }
-    /// Refuses everything but directories.
-    pub fn only_directory(mut self) -> Self {
-        self.options = self.options.only_directory();
-        self
-    }
-    /// Fails with [`ErrorKind::Changed`](crate::fs::ErrorKind::Changed) if the entry is not in this version any more.
-    pub fn if_unchanged(mut self, seen: impl Into<Version>) -> Self {
-        self.expected = Some(ExpectedEntry::Version(seen.into()));
-        self
-    }
-    /// Fails with [`Changed`](crate::fs::ErrorKind::Changed) if another entry than the one with this id is there.
-    pub fn if_id(mut self, id: EntryId) -> Self {
-        self.expected = Some(ExpectedEntry::Id(id));
-        self
+    setters! {
+        /// Also removes a directory with everything in it. Below a directory with versions, this removes file by file.
+        pub fn recursive(self) => self.options = self.options.recursive();
+        /// Removes the entry for good instead of moving it to the trash: it can't be restored.
+        pub fn forever(self) => self.options = self.options.forever();
+        /// Refuses directories.
+        pub fn only_file(self) => self.options = self.options.only_file();
+        /// Refuses everything but directories.
+        pub fn only_directory(self) => self.options = self.options.only_directory();
+        /// Fails with [`ErrorKind::Changed`](crate::fs::ErrorKind::Changed) if the entry is not in this version any more.
+        pub fn if_unchanged(self, seen: impl Into<Version>) =>
+            self.expected = Some(ExpectedEntry::Version(seen.into()));
+        /// Fails with [`Changed`](crate::fs::ErrorKind::Changed) if another entry than the one with this id is there.
+        pub fn if_id(self, id: EntryId) => self.expected = Some(ExpectedEntry::Id(id));
     }
 
     /// Removes the entry. Returns the id of the delete marker if the entry was a file that has become an old version.

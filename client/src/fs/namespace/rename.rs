@@ -20,48 +20,27 @@ pub struct Rename {
 }
 
 impl Rename {
-    /// Fails with [`ErrorKind::Changed`] if the entry at the old name is not in this version any more, and with
-    /// [`ErrorKind::Unsupported`] below cluster version 6.
-    pub fn if_unchanged(mut self, seen: impl Into<Version>) -> Self {
-        self.unchanged = Some(seen.into());
-        self
-    }
-    /// Replaces the file that is at the new name, if there is one. It goes to the trash in the same step.
-    pub fn replace(mut self) -> Self {
-        self.options = self.options.replace(true);
-        self
-    }
-    /// Replaces the file at the new name, but fails with [`ErrorKind::Changed`] if it is not in this version any
-    /// more.
-    pub fn replace_if_unchanged(mut self, seen: impl Into<Version>) -> Self {
-        self.replaced = Some(seen.into());
-        self
-    }
-    /// Like [`Rename::replace_if_unchanged`], but replaces the entry with this id even if it has changed.
-    pub fn replace_if_id(mut self, id: EntryId) -> Self {
-        self.options = self.options.replace_only(Condition::is(id));
-        self
-    }
-    /// Also makes the missing directories of the new path.
-    pub fn parents(mut self) -> Self {
-        self.parents = true;
-        self
-    }
-    /// Sets attributes of the renamed entry in the same step.
-    pub fn changes(mut self, changes: Changes) -> Self {
-        self.options.changes = self.options.changes.and(changes);
-        self
-    }
-    /// Sets the length of the renamed file in the same step. The masters don't check it: set it only if this program has
-    /// just written the file, and no other program has.
-    pub fn final_length(mut self, length: u64) -> Self {
-        self.options = self.options.length(length);
-        self
-    }
-    /// With [`Rename::final_length`]: says that no write began before the end of the file. The rename then needs no chunkserver.
-    pub fn written_in_order(mut self) -> Self {
-        self.options.is_written_in_order = true;
-        self
+    setters! {
+        /// Fails with [`ErrorKind::Changed`] if the entry at the old name is not in this version any more, and with
+        /// [`ErrorKind::Unsupported`] below cluster version 6.
+        pub fn if_unchanged(self, seen: impl Into<Version>) => self.unchanged = Some(seen.into());
+        /// Replaces the file that is at the new name, if there is one. It goes to the trash in the same step.
+        pub fn replace(self) => self.options = self.options.replace(true);
+        /// Replaces the file at the new name, but fails with [`ErrorKind::Changed`] if it is not in this version any
+        /// more.
+        pub fn replace_if_unchanged(self, seen: impl Into<Version>) => self.replaced = Some(seen.into());
+        /// Like [`Rename::replace_if_unchanged`], but replaces the entry with this id even if it has changed.
+        pub fn replace_if_id(self, id: EntryId) =>
+            self.options = self.options.replace_only(Condition::is(id));
+        /// Also makes the missing directories of the new path.
+        pub fn parents(self) => self.parents = true;
+        /// Sets attributes of the renamed entry in the same step.
+        pub fn changes(self, changes: Changes) => self.options.changes = self.options.changes.and(changes);
+        /// Sets the length of the renamed file in the same step. The masters don't check it: set it only if this program has
+        /// just written the file, and no other program has.
+        pub fn final_length(self, length: u64) => self.options = self.options.length(length);
+        /// With [`Rename::final_length`]: says that no write began before the end of the file. The rename then needs no chunkserver.
+        pub fn written_in_order(self) => self.options.is_written_in_order = true;
     }
 
     async fn run(self) -> Result<Attributes> {

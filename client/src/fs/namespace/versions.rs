@@ -46,20 +46,15 @@ pub struct OldVersions {
 }
 
 impl OldVersions {
-    /// Only keys that begin with this.
-    pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
-        (self.request.prefix, self.request.is_one_key) = (prefix.into(), false);
-        self
-    }
-    /// Only this key.
-    pub fn key(mut self, key: impl Into<String>) -> Self {
-        (self.request.prefix, self.request.is_one_key) = (key.into(), true);
-        self
-    }
-    /// Leaves out the keys that contain this text after the prefix. [`OldVersions::page`] reports their beginnings instead.
-    pub fn delimiter(mut self, delimiter: impl Into<String>) -> Self {
-        self.request.delimiter = delimiter.into();
-        self
+    setters! {
+        /// Only keys that begin with this.
+        pub fn prefix(self, prefix: impl Into<String>) =>
+            (self.request.prefix, self.request.is_one_key) = (prefix.into(), false);
+        /// Only this key.
+        pub fn key(self, key: impl Into<String>) =>
+            (self.request.prefix, self.request.is_one_key) = (key.into(), true);
+        /// Leaves out the keys that contain this text after the prefix. [`OldVersions::page`] reports their beginnings instead.
+        pub fn delimiter(self, delimiter: impl Into<String>) => self.request.delimiter = delimiter.into();
     }
     /// Starts after all versions of this key, or after the common prefix that it belongs to. With a version, starts after
     /// that one; or with the newest old version of the key, if that one is current or gone.
@@ -75,20 +70,13 @@ impl OldVersions {
         (request.after_key, request.after_version, request.after_order) = (key.into(), None, order);
         self
     }
-    /// Also fetches an extended attribute of each file, if its value is at most 1 KiB long. Up to four can be fetched.
-    pub fn extended(mut self, name: impl Into<String>) -> Self {
-        self.request.extended.push(name.into());
-        self
-    }
-    /// Only the versions, markers and common prefixes that the modes of files and directories show to everybody.
-    pub fn only_public(mut self) -> Self {
-        self.request.only_public = true;
-        self
-    }
-    /// How many versions and common prefixes a page has at most: up to 1,000, which is the default.
-    pub fn page_size(mut self, versions: u32) -> Self {
-        self.request.limit = versions;
-        self
+    setters! {
+        /// Also fetches an extended attribute of each file, if its value is at most 1 KiB long. Up to four can be fetched.
+        pub fn extended(self, name: impl Into<String>) => self.request.extended.push(name.into());
+        /// Only the versions, markers and common prefixes that the modes of files and directories show to everybody.
+        pub fn only_public(self) => self.request.only_public = true;
+        /// How many versions and common prefixes a page has at most: up to 1,000, which is the default.
+        pub fn page_size(self, versions: u32) => self.request.limit = versions;
     }
 
     /// The first page. It may be shorter than asked for, but is empty only at the end of the list.
@@ -133,25 +121,16 @@ pub struct RemoveVersion {
 }
 
 impl RemoveVersion {
-    /// Fails with [`Changed`](ErrorKind::Changed) if the version is the latest of its path.
-    pub fn only_if_old(mut self) -> Self {
-        self.request.only_if_old = true;
-        self
-    }
-    /// Fails with [`Changed`](ErrorKind::Changed) if its path has other versions.
-    pub fn only_if_alone(mut self) -> Self {
-        self.request.only_if_alone = true;
-        self
-    }
-    /// Removes the version in spite of a governance retention. Only for administrators and gateways.
-    pub fn bypass_governance(mut self) -> Self {
-        self.request.bypasses_governance = true;
-        self
-    }
-    /// Gives an extended attribute to the directories that are made again for the next version.
-    pub fn extended_for_directories(mut self, name: impl Into<String>, value: impl Into<Content>) -> Self {
-        self.request.for_directories.push(pb::Extended { name: name.into(), value: value.into().0 });
-        self
+    setters! {
+        /// Fails with [`Changed`](ErrorKind::Changed) if the version is the latest of its path.
+        pub fn only_if_old(self) => self.request.only_if_old = true;
+        /// Fails with [`Changed`](ErrorKind::Changed) if its path has other versions.
+        pub fn only_if_alone(self) => self.request.only_if_alone = true;
+        /// Removes the version in spite of a governance retention. Only for administrators and gateways.
+        pub fn bypass_governance(self) => self.request.bypasses_governance = true;
+        /// Gives an extended attribute to the directories that are made again for the next version.
+        pub fn extended_for_directories(self, name: impl Into<String>, value: impl Into<Content>) =>
+            self.request.for_directories.push(pb::Extended { name: name.into(), value: value.into().0 });
     }
     async fn run(self) -> Result<()> {
         let request = &self.request;

@@ -49,32 +49,22 @@ impl OverwriteOptions {
 /// `parents`.
 macro_rules! store_options {
     () => {
-        /// Also makes the missing directories of the path.
-        pub fn parents(mut self) -> Self {
-            self.parents = true;
-            self
-        }
-        /// Fails with [`AlreadyExists`](crate::fs::ErrorKind::AlreadyExists) if something is there.
-        pub fn only_new(mut self) -> Self {
-            self.existing.replacing = $crate::fs::transfer::upload::ReplacePolicy::Never;
-            self
-        }
-        /// Replaces the file only if it is still in this version. Otherwise the call fails with
-        /// [`Changed`](crate::fs::ErrorKind::Changed), or with [`NotFound`](crate::fs::ErrorKind::NotFound).
-        pub fn if_unchanged(mut self, seen: impl Into<$crate::fs::Version>) -> Self {
-            self.existing.replacing = $crate::fs::transfer::upload::ReplacePolicy::IfUnchanged(seen.into());
-            self
-        }
-        /// Like `if_unchanged`, but replaces the entry with this id even if it has changed.
-        pub fn if_id(mut self, id: $crate::fs::EntryId) -> Self {
-            self.existing.replacing = $crate::fs::transfer::upload::ReplacePolicy::IfId(id);
-            self
-        }
-        /// Replaces the entry without inheriting its mode, owner and other attributes. If the entry is a symbolic link,
-        /// replaces the link instead of its target.
-        pub fn fresh(mut self) -> Self {
-            self.existing.drops_attributes = true;
-            self
+        setters! {
+            /// Also makes the missing directories of the path.
+            pub fn parents(self) => self.parents = true;
+            /// Fails with [`AlreadyExists`](crate::fs::ErrorKind::AlreadyExists) if something is there.
+            pub fn only_new(self) =>
+                self.existing.replacing = $crate::fs::transfer::upload::ReplacePolicy::Never;
+            /// Replaces the file only if it is still in this version. Otherwise the call fails with
+            /// [`Changed`](crate::fs::ErrorKind::Changed), or with [`NotFound`](crate::fs::ErrorKind::NotFound).
+            pub fn if_unchanged(self, seen: impl Into<$crate::fs::Version>) =>
+                self.existing.replacing = $crate::fs::transfer::upload::ReplacePolicy::IfUnchanged(seen.into());
+            /// Like `if_unchanged`, but replaces the entry with this id even if it has changed.
+            pub fn if_id(self, id: $crate::fs::EntryId) =>
+                self.existing.replacing = $crate::fs::transfer::upload::ReplacePolicy::IfId(id);
+            /// Replaces the entry without inheriting its mode, owner and other attributes. If the entry is a symbolic link,
+            /// replaces the link instead of its target.
+            pub fn fresh(self) => self.existing.drops_attributes = true;
         }
         $crate::fs::attribute_options!();
     };

@@ -133,57 +133,38 @@ impl std::fmt::Debug for Progress {
 }
 
 impl Undelete {
-    /// Restores to this path instead of the old one.
-    pub fn to(mut self, path: impl Into<String>) -> Self {
-        self.target = path.into();
-        self
-    }
+    setters! {
+        /// Restores to this path instead of the old one.
+        pub fn to(self, path: impl Into<String>) => self.target = path.into();
 
-    /// Restores the version or the entry of the trash that has this id. A delete marker is removed.
-    pub fn id(mut self, id: VersionId) -> Self {
-        self.id = Some(id);
-        self
-    }
+        /// Restores the version or the entry of the trash that has this id. A delete marker is removed.
+        pub fn id(self, id: VersionId) => self.id = Some(id);
 
-    /// Restores what was deleted below the directory from this time on.
-    pub fn since(mut self, time: SystemTime) -> Self {
-        self.since = Some(time);
-        self
-    }
+        /// Restores what was deleted below the directory from this time on.
+        pub fn since(self, time: SystemTime) => self.since = Some(time);
 
-    /// Copies a directory with versions as it was at this time. Needs [`Undelete::to`] with a path that does not exist,
-    /// or that an interrupted call with the same arguments has left.
-    pub fn as_of(mut self, time: SystemTime) -> Self {
-        self.as_of = Some(time);
-        self
-    }
+        /// Copies a directory with versions as it was at this time. Needs [`Undelete::to`] with a path that does not exist,
+        /// or that an interrupted call with the same arguments has left.
+        pub fn as_of(self, time: SystemTime) => self.as_of = Some(time);
 
-    /// Changes nothing, and tells what would be done.
-    pub fn dry_run(mut self) -> Self {
-        self.is_dry_run = true;
-        self
-    }
+        /// Changes nothing, and tells what would be done.
+        pub fn dry_run(self) => self.is_dry_run = true;
 
-    /// Calls `progress` with the number of paths below the directory that are done so far.
-    pub fn progress(mut self, progress: impl Fn(u64) + Send + Sync + 'static) -> Self {
-        self.progress = Progress(Arc::new(progress));
-        self
-    }
+        /// Calls `progress` with the number of paths below the directory that are done so far.
+        pub fn progress(self, progress: impl Fn(u64) + Send + Sync + 'static) =>
+            self.progress = Progress(Arc::new(progress));
 
-    /// Calls `progress` with the number of deletions below the directory that are listed so far. The listing comes before
-    /// their restore. With [`Undelete::in_pages`], the count starts again for each page.
-    pub fn listing_progress(mut self, progress: impl Fn(u64) + Send + Sync + 'static) -> Self {
-        self.listing_progress = Progress(Arc::new(progress));
-        self
-    }
+        /// Calls `progress` with the number of deletions below the directory that are listed so far. The listing comes before
+        /// their restore. With [`Undelete::in_pages`], the count starts again for each page.
+        pub fn listing_progress(self, progress: impl Fn(u64) + Send + Sync + 'static) =>
+            self.listing_progress = Progress(Arc::new(progress));
 
-    /// Works on `size` deletions at a time, in the order of their paths. Without this, more than a million are refused.
-    ///
-    /// `take` gets the paths of each page but the last. The result has those of the last page, and the counts of all.
-    /// Each page reads the list of deletions again, so make pages large. [`Undelete::as_of`] has no pages.
-    pub fn in_pages(mut self, size: usize, take: impl Fn(Undeleted) + Send + Sync + 'static) -> Self {
-        self.pages = Some(Pages { size, take: Arc::new(take) });
-        self
+        /// Works on `size` deletions at a time, in the order of their paths. Without this, more than a million are refused.
+        ///
+        /// `take` gets the paths of each page but the last. The result has those of the last page, and the counts of all.
+        /// Each page reads the list of deletions again, so make pages large. [`Undelete::as_of`] has no pages.
+        pub fn in_pages(self, size: usize, take: impl Fn(Undeleted) + Send + Sync + 'static) =>
+            self.pages = Some(Pages { size, take: Arc::new(take) });
     }
 
     async fn run(self) -> Result<Undeleted> {
