@@ -24,45 +24,16 @@ impl Masters {
     }
 }
 
-impl From<&str> for Masters {
-    fn from(addresses: &str) -> Self {
-        Self::new(&[addresses])
-    }
-}
-impl From<String> for Masters {
-    fn from(addresses: String) -> Self {
-        Self::new(&[addresses])
-    }
-}
-impl From<&String> for Masters {
-    fn from(addresses: &String) -> Self {
-        Self::new(&[addresses])
-    }
-}
-impl<T: AsRef<str>> From<&[T]> for Masters {
-    fn from(addresses: &[T]) -> Self {
-        Self::new(addresses)
-    }
-}
-impl<T: AsRef<str>, const N: usize> From<&[T; N]> for Masters {
-    fn from(addresses: &[T; N]) -> Self {
-        Self::new(addresses)
-    }
-}
-impl<T: AsRef<str>, const N: usize> From<[T; N]> for Masters {
-    fn from(addresses: [T; N]) -> Self {
-        Self::new(&addresses)
-    }
-}
-impl<T: AsRef<str>> From<&Vec<T>> for Masters {
-    fn from(addresses: &Vec<T>) -> Self {
-        Self::new(addresses)
-    }
-}
-impl<T: AsRef<str>> From<Vec<T>> for Masters {
-    fn from(addresses: Vec<T>) -> Self {
-        Self::new(&addresses)
-    }
+conversions! {
+    into Masters:
+    (addresses: &str) => Self::new(&[addresses]);
+    (addresses: String) => Self::new(&[addresses]);
+    (addresses: &String) => Self::new(&[addresses]);
+    [T: AsRef<str>] (addresses: &[T]) => Self::new(addresses);
+    [T: AsRef<str>, const N: usize] (addresses: &[T; N]) => Self::new(addresses);
+    [T: AsRef<str>, const N: usize] (addresses: [T; N]) => Self::new(&addresses);
+    [T: AsRef<str>] (addresses: &Vec<T>) => Self::new(addresses);
+    [T: AsRef<str>] (addresses: Vec<T>) => Self::new(&addresses);
 }
 
 /// [`Gfs::connect`] with its options.

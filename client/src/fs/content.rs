@@ -6,48 +6,15 @@ use bytes::Bytes;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Content(pub(crate) Bytes);
 
-impl From<&str> for Content {
-    fn from(text: &str) -> Self {
-        text.as_bytes().into()
-    }
-}
-impl From<&String> for Content {
-    fn from(text: &String) -> Self {
-        text.as_bytes().into()
-    }
-}
-impl From<String> for Content {
-    fn from(text: String) -> Self {
-        Self(text.into())
-    }
-}
-impl From<&[u8]> for Content {
-    fn from(bytes: &[u8]) -> Self {
-        Self(Bytes::copy_from_slice(bytes))
-    }
-}
-impl<const N: usize> From<&[u8; N]> for Content {
-    fn from(bytes: &[u8; N]) -> Self {
-        bytes[..].into()
-    }
-}
-impl From<&Vec<u8>> for Content {
-    fn from(bytes: &Vec<u8>) -> Self {
-        bytes[..].into()
-    }
-}
-impl From<Vec<u8>> for Content {
-    fn from(bytes: Vec<u8>) -> Self {
-        Self(bytes.into())
-    }
-}
-impl From<&Bytes> for Content {
-    fn from(bytes: &Bytes) -> Self {
-        Self(bytes.clone())
-    }
-}
-impl From<Bytes> for Content {
-    fn from(bytes: Bytes) -> Self {
-        Self(bytes)
-    }
+conversions! {
+    into Content:
+    (text: &str) => text.as_bytes().into();
+    (text: &String) => text.as_bytes().into();
+    (text: String) => Self(text.into());
+    (bytes: &[u8]) => Self(Bytes::copy_from_slice(bytes));
+    [const N: usize] (bytes: &[u8; N]) => bytes[..].into();
+    (bytes: &Vec<u8>) => bytes[..].into();
+    (bytes: Vec<u8>) => Self(bytes.into());
+    (bytes: &Bytes) => Self(bytes.clone());
+    (bytes: Bytes) => Self(bytes);
 }

@@ -101,46 +101,21 @@ impl fmt::Display for At {
     }
 }
 
-impl From<String> for At {
-    fn from(path: String) -> Self {
-        Self { base: None, path, follow: None }
-    }
-}
-impl From<&str> for At {
-    fn from(path: &str) -> Self {
-        path.to_owned().into()
-    }
-}
-impl From<&String> for At {
-    fn from(path: &String) -> Self {
-        path.clone().into()
-    }
-}
-impl From<EntryId> for At {
-    fn from(id: EntryId) -> Self {
-        Self { base: Some(id), path: "/".to_owned(), follow: Some(false) }
-    }
+conversions! {
+    into At:
+    (path: String) => Self { base: None, path, follow: None };
+    (path: &str) => path.to_owned().into();
+    (path: &String) => path.clone().into();
+    (id: EntryId) => Self { base: Some(id), path: "/".to_owned(), follow: Some(false) };
+    (attributes: &Attributes) => attributes.id.into();
+    (entry: &Entry) => entry.id.into();
+    (at: &Self) => at.clone();
 }
 impl From<(EntryId, &str)> for At {
     fn from((directory, name): (EntryId, &str)) -> Self {
         // The path "/" would mean the directory itself. Use the invalid "//", so that an empty name is refused.
         let path = if name.is_empty() { "//".to_owned() } else { format!("/{name}") };
         Self { base: Some(directory), path, follow: Some(false) }
-    }
-}
-impl From<&Attributes> for At {
-    fn from(attributes: &Attributes) -> Self {
-        attributes.id.into()
-    }
-}
-impl From<&Entry> for At {
-    fn from(entry: &Entry) -> Self {
-        entry.id.into()
-    }
-}
-impl From<&Self> for At {
-    fn from(at: &Self) -> Self {
-        at.clone()
     }
 }
 

@@ -3,6 +3,8 @@
 //! May use: nothing beside it.
 
 #[macro_use]
+mod conversions;
+#[macro_use]
 mod setters;
 
 pub(crate) mod address;
