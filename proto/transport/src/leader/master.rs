@@ -69,6 +69,16 @@ pub struct Master {
     expected_cluster: ExpectedCluster,
 }
 
+/// Each row `method: Client, limits;` is a method that makes the client of a service, with the listed limits set to
+/// [`MESSAGE_BYTES_MAX`].
+macro_rules! service_clients {
+    ($($method:ident: $client:ident $(, $limit:ident)*;)*) => {$(
+        pub fn $method(self) -> $client<InterceptedService<Channel, ExpectedCluster>> {
+            $client::with_interceptor(self.channel, self.expected_cluster)$(.$limit(MESSAGE_BYTES_MAX))*
+        }
+    )*};
+}
+
 impl Master {
     /// Creates a client for the master at this channel. The cluster is not checked.
     pub fn new(channel: tonic::transport::Channel) -> Self {
@@ -99,62 +109,22 @@ impl Master {
         Ok(reply.into_inner())
     }
 
-    pub fn files(self) -> Files {
-        FilesClient::with_interceptor(self.channel, self.expected_cluster)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX)
-    }
-    pub fn access(self) -> Access {
-        AccessClient::with_interceptor(self.channel, self.expected_cluster)
-    }
-    pub fn checks(self) -> ChecksClient<InterceptedService<Channel, ExpectedCluster>> {
-        ChecksClient::with_interceptor(self.channel, self.expected_cluster)
-    }
-    pub fn drafts(self) -> Drafts {
-        DraftsClient::with_interceptor(self.channel, self.expected_cluster)
-    }
-    pub fn diagnosis(self) -> DiagnosisClient<InterceptedService<Channel, ExpectedCluster>> {
-        DiagnosisClient::with_interceptor(self.channel, self.expected_cluster)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-    }
-    pub fn claims(self) -> Claims {
-        ClaimsClient::with_interceptor(self.channel, self.expected_cluster)
-    }
-    pub fn locks(self) -> LocksClient<InterceptedService<Channel, ExpectedCluster>> {
-        LocksClient::with_interceptor(self.channel, self.expected_cluster)
-    }
-    pub fn events(self) -> EventsClient<InterceptedService<Channel, ExpectedCluster>> {
-        EventsClient::with_interceptor(self.channel, self.expected_cluster)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-    }
-    pub fn servers(self) -> Servers {
-        ServersClient::with_interceptor(self.channel, self.expected_cluster)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-    }
-    pub fn insight(self) -> InsightClient<InterceptedService<Channel, ExpectedCluster>> {
-        InsightClient::with_interceptor(self.channel, self.expected_cluster)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-    }
-    pub fn sharing(self) -> SharingClient<InterceptedService<Channel, ExpectedCluster>> {
-        SharingClient::with_interceptor(self.channel, self.expected_cluster)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-    }
-    pub fn trails(self) -> TrailsClient<InterceptedService<Channel, ExpectedCluster>> {
-        TrailsClient::with_interceptor(self.channel, self.expected_cluster)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-    }
-    pub fn versions(self) -> Versions {
-        VersionsClient::with_interceptor(self.channel, self.expected_cluster)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-    }
-    pub fn volumes(self) -> VolumesClient<InterceptedService<Channel, ExpectedCluster>> {
-        VolumesClient::with_interceptor(self.channel, self.expected_cluster)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX)
-    }
-    pub fn masters(self) -> Masters {
-        MastersClient::with_interceptor(self.channel, self.expected_cluster)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+    service_clients! {
+        files: FilesClient, max_decoding_message_size, max_encoding_message_size;
+        access: AccessClient;
+        checks: ChecksClient;
+        drafts: DraftsClient;
+        diagnosis: DiagnosisClient, max_decoding_message_size;
+        claims: ClaimsClient;
+        locks: LocksClient;
+        events: EventsClient, max_decoding_message_size;
+        servers: ServersClient, max_decoding_message_size;
+        insight: InsightClient, max_decoding_message_size;
+        sharing: SharingClient, max_decoding_message_size;
+        trails: TrailsClient, max_decoding_message_size;
+        versions: VersionsClient, max_decoding_message_size;
+        volumes: VolumesClient, max_decoding_message_size, max_encoding_message_size;
+        masters: MastersClient, max_decoding_message_size;
     }
 }
 impl Deref for Master {
