@@ -1,6 +1,17 @@
 //! The types that all crates of gfs share: ids, paths, sizes, time, errors, credentials, data frames and protobuf
 //! messages. Nothing here opens a connection or a file.
 
+/// Implements `Debug` with the text of `Display`.
+macro_rules! debug_as_display {
+    ($name:ty) => {
+        impl std::fmt::Debug for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                std::fmt::Display::fmt(self, f)
+            }
+        }
+    };
+}
+
 pub mod access;
 pub mod cache;
 pub mod coding;

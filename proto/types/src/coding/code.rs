@@ -80,11 +80,7 @@ impl fmt::Display for Code {
         write!(f, "{}+{}", self.data, self.parity)
     }
 }
-impl fmt::Debug for Code {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+debug_as_display!(Code);
 impl FromStr for Code {
     type Err = Error;
 

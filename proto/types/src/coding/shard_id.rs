@@ -44,11 +44,7 @@ impl fmt::Display for ShardIndex {
         fmt::Display::fmt(&self.0, f)
     }
 }
-impl fmt::Debug for ShardIndex {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+debug_as_display!(ShardIndex);
 impl<'de> Deserialize<'de> for ShardIndex {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Self::new(u8::deserialize(deserializer)?.into())
@@ -92,11 +88,7 @@ impl fmt::Display for ShardHandle {
         write!(f, "{}.{}", self.chunk, self.index)
     }
 }
-impl fmt::Debug for ShardHandle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+debug_as_display!(ShardHandle);
 
 impl ChunkHandle {
     /// Whether this is the stored handle of a shard.
@@ -156,11 +148,7 @@ impl fmt::Display for DescriptionHash {
         self.0[..8].iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }
-impl fmt::Debug for DescriptionHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+debug_as_display!(DescriptionHash);
 
 #[cfg(test)]
 mod tests {

@@ -50,11 +50,7 @@ impl fmt::Display for MasterName {
         }
     }
 }
-impl fmt::Debug for MasterName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+debug_as_display!(MasterName);
 
 /// The names of several masters, to be shown as a list.
 pub fn master_names(masters: &[MasterId]) -> Vec<MasterName> {
