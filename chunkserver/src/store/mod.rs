@@ -396,18 +396,6 @@ impl Store {
         }
         Ok(())
     }
-    /// Flags a replica, so that its blocks count as unreadable until they are verified.
-    pub fn mark_corrupt(&self, handle: ChunkHandle) -> Result<()> {
-        let (disk, chunk) = self.find(handle)?;
-        let mut state = chunk.state.lock();
-        if !state.removed {
-            state.meta.corrupt = true;
-            disk.unlogged_marks.lock().insert(handle, chunk.clone());
-            let unverified = disk::damage::unreadable_up_to(state.length());
-            disk.set_bad_blocks(&chunk, &mut state, unverified);
-        }
-        Ok(())
-    }
     /// Forgets the requests of expired sessions on all working disks. Returns the chunks that had such requests. If a
     /// disk fails, continues with the others and returns the first error.
     pub fn forget_requests(&self, clients: &[ClientId]) -> Result<BTreeSet<ChunkHandle>> {
