@@ -11,7 +11,7 @@ use gfs_proto::{Environment, Result, pb};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use crate::data::{DataPlane, DataPlaneSettings};
+use crate::data::DataPlane;
 use crate::masters::credentials::{CredentialKeeper, close_until_enrolled};
 use crate::masters::heartbeat::{ServerInfo, run_root_connections};
 use crate::masters::registration::RegistrationStatus;
@@ -68,12 +68,8 @@ impl EmulatedServer {
                 crash_reporter: None,
             };
             let replicas = Arc::new(ReplicaHandler(groups.clone()));
-            let data = DataPlane::new(
-                &environment,
-                replicas,
-                server.links.clone(),
-                DataPlaneSettings { buffer_bytes: 0 },
-            );
+            let buffer_bytes = 0;
+            let data = DataPlane::new(&environment, replicas, server.links.clone(), buffer_bytes);
             let keeper = CredentialKeeper {
                 server: server.clone(),
                 environment,

@@ -49,7 +49,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use crate::data::{DataPlane, DataPlaneSettings};
+use crate::data::DataPlane;
 use crate::masters::crash_reporter::CrashReporter;
 use crate::masters::credentials::CredentialKeeper;
 use crate::masters::heartbeat::ServerInfo;
@@ -122,10 +122,9 @@ async fn serve(
     let server = Chunkserver::new(store, &environment, gate);
     server.shared.scrub_period.get_or_init(|| config.scrub_period);
     let groups = Groups::new(server.clone());
-    let settings =
-        DataPlaneSettings { buffer_bytes: usize::try_from(config.buffer_bytes).unwrap_or(usize::MAX) };
+    let buffer_bytes = usize::try_from(config.buffer_bytes).unwrap_or(usize::MAX);
     let replicas = Arc::new(ReplicaHandler(groups.clone()));
-    let data = DataPlane::new(&environment, replicas, server.links.clone(), settings);
+    let data = DataPlane::new(&environment, replicas, server.links.clone(), buffer_bytes);
     let asked = stop.child_token();
     let stop = CancellationToken::new();
     let registration = Arc::new(RegistrationStatus::new(asked.clone(), config.masters.len(), server.now()));

@@ -77,11 +77,6 @@ const OLD_CLIENT_PUSH_WAIT: Duration = Duration::from_secs(2);
 /// copied once more, so a larger one would cost time.
 const READ_AHEAD_BYTES: usize = 16 * 1024;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct DataPlaneSettings {
-    pub(crate) buffer_bytes: usize,
-}
-
 pub(crate) struct DataPlane<H> {
     handler: Arc<H>,
     links: Links,
@@ -94,12 +89,6 @@ pub(crate) struct DataPlane<H> {
     member_payloads: Arc<Semaphore>,
     client_answers: Arc<Semaphore>,
     member_answers: Arc<Semaphore>,
-}
-
-impl<H> std::fmt::Debug for DataPlane<H> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Data({:?})", self.buffer)
-    }
 }
 
 /// State shared by the requests of one connection.
@@ -118,7 +107,7 @@ impl<H: Handler> DataPlane<H> {
         environment: &Environment,
         handler: Arc<H>,
         links: Links,
-        settings: DataPlaneSettings,
+        buffer_bytes: usize,
     ) -> Arc<Self> {
         let bytes = |bytes: usize| Arc::new(Semaphore::new(bytes / PAGE_BYTES));
         Arc::new(Self {
@@ -126,7 +115,7 @@ impl<H: Handler> DataPlane<H> {
             links,
             random: environment.random.clone(),
             newcomers: Newcomers::default(),
-            buffer: PushBuffer::new(environment.clock.clone(), settings.buffer_bytes),
+            buffer: PushBuffer::new(environment.clock.clone(), buffer_bytes),
             admission: PushAdmission::new(),
             connections: ConnectionLimit::new(connections_max()),
             client_payloads: bytes(CLIENT_PAYLOAD_BYTES),

@@ -30,7 +30,7 @@ mod signs_of_life;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use connection::{DataPlane, DataPlaneSettings};
+pub(crate) use connection::DataPlane;
 pub(crate) use connection_limit::connections_max;
 pub(crate) use handler::Handler;
 pub(crate) use push_buffer::{PushBuffer, Reservation};

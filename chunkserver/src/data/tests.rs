@@ -178,7 +178,7 @@ fn data(handler: &Arc<Fake>) -> Arc<DataPlane<Fake>> {
     let environment = Environment::real();
     let links = Links::new(&environment);
     links.set_identity(ClusterId::from_bytes([1; 16]), Some(ServerId::from_raw(handler.server)));
-    DataPlane::new(&environment, handler.clone(), links, DataPlaneSettings { buffer_bytes: 8 << 20 })
+    DataPlane::new(&environment, handler.clone(), links, 8 << 20)
 }
 
 /// Starts a server on a free port.
