@@ -19,7 +19,7 @@ use crate::state::location_cache::Lease;
 const CHAIN_PAUSE: Duration = Duration::from_secs(30);
 
 /// State shared by all handles and streams of one opened file.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct FileState {
     pub(crate) id: EntryId,
     /// The wanted number of replicas when the file was opened; 0 if it is not known.
@@ -43,18 +43,8 @@ pub(crate) struct FileState {
 
 impl FileState {
     pub(crate) fn new(id: EntryId, chunk_count: u32) -> Self {
-        Self {
-            id,
-            replication: AtomicU32::new(0),
-            size: Mutex::new(KnownSize { chunks: chunk_count, ..KnownSize::default() }),
-            unsynced: Mutex::default(),
-            unreported: Mutex::default(),
-            broken_chain: Mutex::default(),
-            lease_locks: KeyedLocks::default(),
-            add_chunk_lock: tokio::sync::Mutex::default(),
-            next_chunk_lock: tokio::sync::Mutex::default(),
-            append_groups: Groups::default(),
-        }
+        let size = Mutex::new(KnownSize { chunks: chunk_count, ..KnownSize::default() });
+        Self { id, size, ..Self::default() }
     }
     /// The last known number of chunks. Other clients may have extended or truncated the file since.
     pub(crate) fn chunk_count(&self) -> u32 {

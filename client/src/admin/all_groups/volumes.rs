@@ -5,6 +5,7 @@ use gfs_types::volume::Volume;
 use gfs_types::{Error, Result, pb};
 
 use super::{Scope, Selection, with_last_error};
+use crate::values::address::parse_path;
 
 impl Scope {
     /// The scope of the volume with this path, or of the root group alone.
@@ -63,10 +64,6 @@ impl Scope {
         self.root.refresh_volumes().await.ok();
         Ok(())
     }
-}
-
-fn parse_path(path: &str) -> Result<FilePath> {
-    FilePath::parse(path).map_err(|why| Error::bad_path(path, why))
 }
 
 /// Parses the rows of a list, and sorts them by path.
