@@ -133,17 +133,10 @@ impl Chunkservers {
         verify: bool,
     ) -> Reply<'_, pb::ReadDescriptionReply> {
         let head = self.order_head(reign, server);
-        let request = pb::ReadDescriptionRequest {
-            head,
-            handle: shard.chunk().raw(),
-            index: shard.index().into(),
-            verify,
-        };
-        self.fail_if_silent(
-            reign,
-            server,
-            self.orders.read_description(self.soft.address_of(server), request),
-        )
+        let handle = shard.chunk().raw();
+        let request = pb::ReadDescriptionRequest { head, handle, index: shard.index().into(), verify };
+        let reply = self.orders.read_description(self.soft.address_of(server), request);
+        self.fail_if_silent(reign, server, reply)
     }
 
     /// Ends the wait for an order with a long timeout when its server stops sending heartbeats, or when the reign ends.

@@ -8,8 +8,6 @@ use futures::TryFutureExt;
 use gfs_proto::batches::{BatchingClient, GrantStep};
 use gfs_proto::id::ServerId;
 use gfs_proto::net::{self, Net};
-use gfs_proto::pb::chunkserver_client::ChunkserverClient;
-use gfs_proto::pb::shards_client::ShardsClient;
 use gfs_proto::time::RECONCILE_TIMEOUT;
 use gfs_proto::trace::{Callee, TracedChannel};
 use gfs_proto::{Error, Result, pb};
@@ -33,14 +31,13 @@ const NOTES_TIMEOUT: Duration = Duration::from_millis(1200);
 /// How long the leader waits for a server to take an operator's order about a disk. The client waits only a little longer.
 const DISK_ORDER_TIMEOUT: Duration = Duration::from_millis(1200);
 
-type Client = ChunkserverClient<TracedChannel>;
-type Shards = ShardsClient<TracedChannel>;
+type Client = Arc<BatchingClient>;
 
 /// Keeps one connection per server, made at the first order.
 pub(crate) struct GrpcOrders {
     net: Arc<dyn Net>,
     /// The connection to each server, with its address.
-    clients: Mutex<BTreeMap<ServerId, (String, Arc<BatchingClient>)>>,
+    clients: Mutex<BTreeMap<ServerId, (String, Client)>>,
 }
 
 impl GrpcOrders {
@@ -48,7 +45,7 @@ impl GrpcOrders {
         Self { net, clients: Mutex::default() }
     }
 
-    fn client_for(&self, to: &ServerAddress) -> Result<Arc<BatchingClient>> {
+    fn client_for(&self, to: &ServerAddress) -> Result<Client> {
         let mut clients = self.clients.lock();
         if let Some((address, client)) = clients.get(&to.server)
             && *address == to.address
@@ -72,17 +69,7 @@ impl GrpcOrders {
         timeout: Duration,
         call: impl AsyncFnOnce(Client) -> Result<tonic::Response<T>, tonic::Status>,
     ) -> Result<T> {
-        let reply = tokio::time::timeout(timeout, call(self.client_for(&to)?.single())).await;
-        Ok(reply.map_err(|_| silence_error(&to))??.into_inner())
-    }
-
-    async fn call_shards<T>(
-        &self,
-        to: ServerAddress,
-        timeout: Duration,
-        call: impl AsyncFnOnce(Shards) -> Result<tonic::Response<T>, tonic::Status>,
-    ) -> Result<T> {
-        let reply = tokio::time::timeout(timeout, call(self.client_for(&to)?.shards())).await;
+        let reply = tokio::time::timeout(timeout, call(self.client_for(&to)?)).await;
         Ok(reply.map_err(|_| silence_error(&to))??.into_inner())
     }
 
@@ -102,7 +89,30 @@ fn silence_error(to: &ServerAddress) -> Error {
     Error::unavailable(format!("{} at {} did not answer", to.server, to.address))
 }
 
+/// Declares the orders that are a single call whose reply needs no conversion: the gRPC service and method, and the
+/// timeout.
+macro_rules! plain_orders {
+    ($($name:ident($request:ident: $type:ty) -> $reply:ty = $service:ident.$method:ident, $timeout:expr;)*) => {$(
+        fn $name(&self, to: ServerAddress, $request: $type) -> Reply<'_, $reply> {
+            let timeout = $timeout;
+            let send = async move |client: Client| client.$service().$method($request).await;
+            Box::pin(self.call_with_timeout(to, timeout, send))
+        }
+    )*};
+}
+
 impl Orders for GrpcOrders {
+    plain_orders! {
+        offer_replica(request: pb::OfferReplicaRequest) -> pb::OfferReplicaReply
+            = single.offer_replica, RECONCILE_TIMEOUT;
+        prefetch(request: pb::PrefetchRequest) -> pb::PrefetchReply = single.prefetch, RECONCILE_TIMEOUT;
+        take_part(request: pb::TakePartRequest) -> pb::TakePartReply = bulk_grants.take_part,
+            if request.role() == pb::BulkRole::Joiner { BULK_FETCH_TIMEOUT } else { ORDER_TIMEOUT };
+        delete(request: pb::DeleteReplicaRequest) -> pb::DeleteReplicaReply = single.delete_replica, ORDER_TIMEOUT;
+        inspect(request: pb::InspectReplicaRequest) -> pb::InspectReplicaReply
+            = single.inspect_replica, PROBE_TIMEOUT;
+    }
+
     fn store_version(
         &self,
         to: ServerAddress,
@@ -120,45 +130,8 @@ impl Orders for GrpcOrders {
         Box::pin(self.send_step(to, ORDER_TIMEOUT, request))
     }
     fn copy_replica(&self, to: ServerAddress, request: pb::CopyReplicaRequest) -> Reply<'_, u32> {
-        let send = async move |mut client: Client| client.copy_replica(request).await;
+        let send = async move |client: Client| client.single().copy_replica(request).await;
         Box::pin(self.call_with_timeout(to, RECONCILE_TIMEOUT, send).map_ok(|reply| reply.length))
-    }
-    fn offer_replica(
-        &self,
-        to: ServerAddress,
-        request: pb::OfferReplicaRequest,
-    ) -> Reply<'_, pb::OfferReplicaReply> {
-        let send = async move |mut client: Client| client.offer_replica(request).await;
-        Box::pin(self.call_with_timeout(to, RECONCILE_TIMEOUT, send))
-    }
-    fn prefetch(&self, to: ServerAddress, request: pb::PrefetchRequest) -> Reply<'_, pb::PrefetchReply> {
-        let send = async move |mut client: Client| client.prefetch(request).await;
-        Box::pin(self.call_with_timeout(to, RECONCILE_TIMEOUT, send))
-    }
-    fn take_part(&self, to: ServerAddress, request: pb::TakePartRequest) -> Reply<'_, pb::TakePartReply> {
-        let timeout = if request.role() == pb::BulkRole::Joiner { BULK_FETCH_TIMEOUT } else { ORDER_TIMEOUT };
-        Box::pin(async move {
-            let reply =
-                tokio::time::timeout(timeout, self.client_for(&to)?.bulk_grants().take_part(request)).await;
-            Ok(reply.map_err(|_| silence_error(&to))??.into_inner())
-        })
-    }
-
-    fn delete(
-        &self,
-        to: ServerAddress,
-        request: pb::DeleteReplicaRequest,
-    ) -> Reply<'_, pb::DeleteReplicaReply> {
-        let send = async move |mut client: Client| client.delete_replica(request).await;
-        Box::pin(self.call_with_timeout(to, ORDER_TIMEOUT, send))
-    }
-    fn inspect(
-        &self,
-        to: ServerAddress,
-        request: pb::InspectReplicaRequest,
-    ) -> Reply<'_, pb::InspectReplicaReply> {
-        let send = async move |mut client: Client| client.inspect_replica(request).await;
-        Box::pin(self.call_with_timeout(to, PROBE_TIMEOUT, send))
     }
     fn control_disk(
         &self,
@@ -166,7 +139,7 @@ impl Orders for GrpcOrders {
         request: pb::ControlDiskRequest,
     ) -> Reply<'_, pb::ControlDiskReply> {
         let server = to.server;
-        let send = async move |mut client: Client| match client.control_disk(request).await {
+        let send = async move |client: Client| match client.single().control_disk(request).await {
             Err(status) if status.code() == tonic::Code::Unimplemented => {
                 Err(old_chunkserver_error(server).into())
             }
@@ -175,55 +148,28 @@ impl Orders for GrpcOrders {
         Box::pin(self.call_with_timeout(to, DISK_ORDER_TIMEOUT, send))
     }
     fn calls(&self, to: ServerAddress, request: pb::CallsRequest) -> Reply<'_, Option<pb::CallsReply>> {
-        let send = async move |mut client: Client| match client.calls(request).await {
+        let send = async move |client: Client| match client.single().calls(request).await {
             Err(status) if status.code() == tonic::Code::Unimplemented => Ok(tonic::Response::new(None)),
             answer => answer.map(|reply| reply.map(Some)),
         };
         Box::pin(self.call_with_timeout(to, NOTES_TIMEOUT, send))
     }
     fn probe(&self, to: ServerAddress, request: pb::ProbeRequest) -> Reply<'_, ()> {
-        let send = async move |mut client: Client| client.probe(request).await;
+        let send = async move |client: Client| client.single().probe(request).await;
         Box::pin(self.call_with_timeout(to, PROBE_TIMEOUT, send).map_ok(drop))
     }
 }
 
 impl ShardOrders for GrpcOrders {
-    fn describe_chunk(
-        &self,
-        to: ServerAddress,
-        request: pb::DescribeChunkRequest,
-    ) -> Reply<'_, pb::DescribeChunkReply> {
-        let send = async move |mut client: Shards| client.describe_chunk(request).await;
-        Box::pin(self.call_shards(to, RECONCILE_TIMEOUT, send))
-    }
-    fn make_shard(&self, to: ServerAddress, request: pb::MakeShardRequest) -> Reply<'_, pb::MakeShardReply> {
-        let send = async move |mut client: Shards| client.make_shard(request).await;
-        Box::pin(self.call_shards(to, TRANSFER_TIMEOUT, send))
-    }
-    fn name_shards(
-        &self,
-        to: ServerAddress,
-        request: pb::NameShardsRequest,
-    ) -> Reply<'_, pb::NameShardsReply> {
-        let timeout = if request.verify { RECONCILE_TIMEOUT } else { ORDER_TIMEOUT };
-        let send = async move |mut client: Shards| client.name_shards(request).await;
-        Box::pin(self.call_shards(to, timeout, send))
-    }
-    fn decode_chunk(
-        &self,
-        to: ServerAddress,
-        request: pb::DecodeChunkRequest,
-    ) -> Reply<'_, pb::DecodeChunkReply> {
-        let send = async move |mut client: Shards| client.decode_chunk(request).await;
-        Box::pin(self.call_shards(to, TRANSFER_TIMEOUT, send))
-    }
-    fn read_description(
-        &self,
-        to: ServerAddress,
-        request: pb::ReadDescriptionRequest,
-    ) -> Reply<'_, pb::ReadDescriptionReply> {
-        let timeout = if request.verify { RECONCILE_TIMEOUT } else { ORDER_TIMEOUT };
-        let send = async move |mut client: Shards| client.read_description(request).await;
-        Box::pin(self.call_shards(to, timeout, send))
+    plain_orders! {
+        describe_chunk(request: pb::DescribeChunkRequest) -> pb::DescribeChunkReply
+            = shards.describe_chunk, RECONCILE_TIMEOUT;
+        make_shard(request: pb::MakeShardRequest) -> pb::MakeShardReply = shards.make_shard, TRANSFER_TIMEOUT;
+        name_shards(request: pb::NameShardsRequest) -> pb::NameShardsReply = shards.name_shards,
+            if request.verify { RECONCILE_TIMEOUT } else { ORDER_TIMEOUT };
+        decode_chunk(request: pb::DecodeChunkRequest) -> pb::DecodeChunkReply
+            = shards.decode_chunk, TRANSFER_TIMEOUT;
+        read_description(request: pb::ReadDescriptionRequest) -> pb::ReadDescriptionReply = shards.read_description,
+            if request.verify { RECONCILE_TIMEOUT } else { ORDER_TIMEOUT };
     }
 }
