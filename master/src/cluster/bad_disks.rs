@@ -23,11 +23,11 @@ const UNREADABLE_GRACE: Duration = Duration::from_secs(10);
 pub(crate) struct ChunksOnBadDisks {
     /// Chunks of which one live member lacks a block that another one has, and since when. Also coded chunks with a
     /// shard that can be replaced where it is, or taken back.
-    repairable: BTreeMap<ChunkHandle, Moment>,
+    pub(crate) repairable: BTreeMap<ChunkHandle, Moment>,
     /// Chunks with a member whose disk is being emptied, and since when.
-    leaving: BTreeMap<ChunkHandle, Moment>,
+    pub(crate) leaving: BTreeMap<ChunkHandle, Moment>,
     /// Chunks with a block that no live member can supply or decode.
-    with_gaps: BTreeSet<ChunkHandle>,
+    pub(crate) with_gaps: BTreeSet<ChunkHandle>,
 }
 
 /// To which lists of [`ChunksOnBadDisks`] a chunk belongs.
@@ -38,6 +38,10 @@ pub(super) struct DiskTrouble {
 }
 
 impl ChunksOnBadDisks {
+    pub(crate) fn has_repairable_blocks(&self, handle: ChunkHandle) -> bool {
+        self.repairable.contains_key(&handle)
+    }
+
     pub(super) fn set(&mut self, handle: ChunkHandle, trouble: DiskTrouble, now: Moment) {
         let Self { repairable, leaving, with_gaps } = self;
         if trouble.has_gaps {
@@ -154,26 +158,6 @@ impl ServerTable {
 
     pub(crate) fn has_only_bad_disks(&self, server: ServerId) -> bool {
         self.get(&server).is_some_and(Server::has_only_bad_disks)
-    }
-}
-
-impl ChunksOnBadDisks {
-    pub(crate) fn has_repairable_blocks(&self, handle: ChunkHandle) -> bool {
-        self.repairable.contains_key(&handle)
-    }
-
-    /// The chunks whose members can repair each other, and since when.
-    pub(crate) fn chunks_with_repairable_blocks(&self) -> &BTreeMap<ChunkHandle, Moment> {
-        &self.repairable
-    }
-
-    pub(crate) fn chunks_with_gaps(&self) -> &BTreeSet<ChunkHandle> {
-        &self.with_gaps
-    }
-
-    /// The chunks that have to move off a disk, and since when.
-    pub(crate) fn leaving_chunks(&self) -> &BTreeMap<ChunkHandle, Moment> {
-        &self.leaving
     }
 }
 

@@ -26,8 +26,8 @@ const SHARDS_LOST_AFTER: Duration = Duration::from_secs(15 * 60);
 pub(crate) struct PlannedServers {
     /// When the servers' rows were last read.
     pub(super) loaded_at: Option<Moment>,
-    drains: BTreeMap<ServerId, Drain>,
-    maintained: BTreeSet<ServerId>,
+    pub(crate) drains: BTreeMap<ServerId, Drain>,
+    pub(crate) maintained: BTreeSet<ServerId>,
     /// The servers that are drained, or were removed or replaced. Repair does not wait for their shards.
     given_up: BTreeSet<ServerId>,
     pub(super) shards_lost_after: Duration,
@@ -107,20 +107,12 @@ impl PlannedServers {
         }
     }
 
-    pub(crate) fn servers_in_maintenance(&self) -> &BTreeSet<ServerId> {
-        &self.maintained
-    }
-
     pub(super) fn is_expected_back(&self, server: ServerId) -> bool {
         !self.given_up.contains(&server) || self.maintained.contains(&server)
     }
 
     pub(crate) fn is_draining(&self, server: ServerId) -> bool {
         self.drains.contains_key(&server)
-    }
-
-    pub(crate) fn drains(&self) -> &BTreeMap<ServerId, Drain> {
-        &self.drains
     }
 }
 
@@ -195,7 +187,7 @@ impl Cluster {
             return Some(DrainProgress::Counting);
         }
         // Always walk the smaller of two sets: the count is exact as soon as either is small.
-        let (weak, unreadable) = (self.counted.weak_chunks(), self.counted.unreadable_chunks());
+        let (weak, unreadable) = (&self.counted.weak, &self.counted.unreadable);
         let members = if self.servers.is_alive(server, now) {
             drain.chunks.len()
         } else if weak.len() < drain.chunks.len() {
@@ -253,8 +245,7 @@ impl Cluster {
         if takers.len() > gfs_proto::size::REPLICATION_MAX as usize {
             return 0;
         }
-        let weak =
-            self.counted.weak_chunks().iter().take(COUNTED_MAX).filter(|(_, weak)| weak.needs_repair());
+        let weak = self.counted.weak.iter().take(COUNTED_MAX).filter(|(_, weak)| weak.needs_repair());
         weak.filter(|(handle, weak)| !self.any_can_take_replica(*handle, weak.live, &takers)).count() as u64
     }
 

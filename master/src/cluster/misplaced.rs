@@ -7,7 +7,9 @@ use gfs_proto::time::{Moment, UnixMs};
 use gfs_state::Chunk;
 
 #[derive(Debug, Default)]
-pub(crate) struct MisplacedChunks(BTreeMap<ChunkHandle, TooFewRacks>);
+pub(crate) struct MisplacedChunks {
+    pub(crate) chunks: BTreeMap<ChunkHandle, TooFewRacks>,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct TooFewRacks {
@@ -18,18 +20,14 @@ pub(crate) struct TooFewRacks {
 }
 
 impl MisplacedChunks {
-    pub(crate) fn misplaced_chunks(&self) -> &BTreeMap<ChunkHandle, TooFewRacks> {
-        &self.0
-    }
-
     /// `misplaced` is the chunk's row if it is in too few racks.
     pub(super) fn set_misplaced(&mut self, handle: ChunkHandle, misplaced: Option<&Chunk>, now: Moment) {
         if let Some(chunk) = misplaced {
-            let since = self.0.get(&handle).map_or(now, |known| known.since);
+            let since = self.chunks.get(&handle).map_or(now, |known| known.since);
             let leased_until = chunk.lease.as_ref().map(|lease| lease.expires_at);
-            self.0.insert(handle, TooFewRacks { since, leased_until });
+            self.chunks.insert(handle, TooFewRacks { since, leased_until });
         } else {
-            self.0.remove(&handle);
+            self.chunks.remove(&handle);
         }
     }
 }

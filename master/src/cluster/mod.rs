@@ -151,10 +151,6 @@ impl Cluster {
         Self { scale, ..Self::default() }
     }
 
-    pub(crate) fn servers(&self) -> &ServerTable {
-        &self.servers
-    }
-
     pub(crate) fn server(&self, server: ServerId) -> Option<&Server> {
         self.servers.get(&server)
     }
@@ -195,7 +191,7 @@ impl Cluster {
         limit: usize,
     ) -> Vec<ChunkHandle> {
         let mut found: Vec<_> =
-            self.counted.weak_chunks().iter_from(from).take(limit).map(|(handle, _)| handle).collect();
+            self.counted.weak.iter_from(from).take(limit).map(|(handle, _)| handle).collect();
         for run in
             servers.iter().filter_map(|id| self.servers.get(id)).flat_map(|it| it.replicas.runs_from(from))
         {

@@ -311,7 +311,7 @@ impl Cluster {
     /// False if there was nothing to do, or the state could not be read.
     fn scan_next_chunks(&mut self, view: &dyn View, now: Moment) -> bool {
         // During a mass silence all chunks would be counted wrong, and again afterwards.
-        if self.scan.is_idle() || (self.silences.is_mass_silence() && self.scan.unexamined.is_empty()) {
+        if self.scan.is_idle() || (self.silences.is_mass_silence && self.scan.unexamined.is_empty()) {
             return false;
         }
         let mut buffer = std::mem::take(&mut self.scan.rows);

@@ -16,8 +16,9 @@ const REMEMBERED_MAX: usize = 4096;
 pub(crate) struct Silences {
     /// A follower gets fewer heartbeats, and repairs nothing.
     pub(super) is_follower: bool,
-    /// Lasts until all doubted servers are back, or one is no longer doubted.
-    pub(super) is_mass_silence: bool,
+    /// Whether so many servers have just fallen silent that they are probably alive. Lasts until all doubted servers are
+    /// back, or one is no longer doubted.
+    pub(crate) is_mass_silence: bool,
     /// The silent servers whose chunks are not being examined yet, and since when.
     doubted: BTreeMap<ServerId, Moment>,
     /// For each server, the chunks whose replicas were counted while it was silent. These counts leave out its replica.
@@ -71,10 +72,5 @@ impl Silences {
 
     pub(crate) fn note_role(&mut self, is_leader: bool) {
         self.is_follower = !is_leader;
-    }
-
-    /// Whether so many servers have just fallen silent that they are probably alive.
-    pub(crate) fn is_mass_silence(&self) -> bool {
-        self.is_mass_silence
     }
 }

@@ -50,7 +50,7 @@ impl Cluster {
         if !self.is_crowded() || self.plans.loaded_at.is_none_or(|loaded| now.since(loaded) >= PLANS_PERIOD) {
             self.load_server_plans(view, now);
         }
-        if !self.silences.is_mass_silence() {
+        if !self.silences.is_mass_silence {
             self.update_racks(now);
         }
         // Skip this work while many reports of shards wait for the scan. Examining a coded chunk is slow then, and would delay

@@ -73,21 +73,21 @@ impl Weakness {
     }
 }
 
-/// The chunks with the wrong number of replicas.
+/// The chunks with the wrong number of replicas. The sets depend on each other, so only this file changes them.
 #[derive(Debug, Default)]
 pub(crate) struct MiscountedChunks {
-    pub(super) weak: PackedMap<Weakness>,
+    pub(crate) weak: PackedMap<Weakness>,
     /// The weak chunks that can be repaired, by rank. Within a rank, the chunk that has been weak for the
     /// longest time comes first. A step of the repair looks only at the first ones.
     queue: BTreeMap<RepairRank, BTreeMap<Moment, PackedSet>>,
     /// Chunks without a live current replica.
-    unreadable: PackedSet,
+    pub(crate) unreadable: PackedSet,
     /// Chunks with more live current replicas than wanted.
-    surplus: BTreeSet<ChunkHandle>,
+    pub(crate) surplus: BTreeSet<ChunkHandle>,
     /// The `since` of the chunk that became weak last.
     newest_since: Option<Moment>,
-    /// The readable weak chunks whose leases end after `leases_over_at`, by that end.
-    leased: BTreeSet<LeaseKey>,
+    /// The readable weak chunks whose leases end after `leases_over_at`, by that end. Some leases may have ended.
+    pub(crate) leased: BTreeSet<LeaseKey>,
     leases_over_at: UnixMs,
 }
 
@@ -149,21 +149,10 @@ impl MiscountedChunks {
     /// Whether the first count has found chunks without replicas, which may still be new ones. They may as well be long lost.
     pub(crate) fn has_doubtful_chunks(&self, first_count: Moment, now: Moment) -> bool {
         let is_doubtful = |handle| {
-            let weak = self.weak_chunks().get(handle);
+            let weak = self.weak.get(handle);
             weak.is_some_and(|weak| weak.since <= first_count && now.since(weak.since) < LASTING)
         };
-        self.unreadable_chunks().handles().take(WEAK_MAX).any(is_doubtful)
-    }
-}
-
-impl MiscountedChunks {
-    pub(crate) fn weak_chunks(&self) -> &PackedMap<Weakness> {
-        &self.weak
-    }
-
-    /// The leases of the weak chunks that have a live replica. Some may have ended.
-    pub(crate) fn leases_of_weak_chunks(&self) -> &BTreeSet<LeaseKey> {
-        &self.leased
+        self.unreadable.handles().take(WEAK_MAX).any(is_doubtful)
     }
 
     /// Notes whether a weak chunk belongs only to deleted files.
@@ -179,14 +168,6 @@ impl MiscountedChunks {
         if is_marked && !is_only_in_trash(view, handle) {
             self.set_only_in_trash(handle, false);
         }
-    }
-
-    pub(crate) fn unreadable_chunks(&self) -> &PackedSet {
-        &self.unreadable
-    }
-
-    pub(crate) fn over_replicated_chunks(&self) -> &BTreeSet<ChunkHandle> {
-        &self.surplus
     }
 }
 
@@ -313,10 +294,9 @@ impl Cluster {
             goal: copies_goal(chunk),
             in_maintenance: match chunk.coded() {
                 None => self.count_replicas_in_maintenance(chunk, now),
-                Some(_) if self.plans.servers_in_maintenance().is_empty() => 0,
+                Some(_) if self.plans.maintained.is_empty() => 0,
                 Some(_) => {
-                    let is_maintained =
-                        |server: ServerId| self.plans.servers_in_maintenance().contains(&server);
+                    let is_maintained = |server: ServerId| self.plans.maintained.contains(&server);
                     self.servers.copies_after_return(chunk, census, &is_maintained).saturating_sub(live)
                 }
             },

@@ -16,7 +16,7 @@ const TOLD_FOR: Duration = Duration::from_secs(30 * 24 * 3600);
 pub(super) async fn stop_former_masters(context: &Context, node: &Node) -> Result<()> {
     let Some(incarnation) = incarnation::current(&*context.log.view())? else { return Ok(()) };
     // Guard rehearsal_stops_cluster: a group that no chunkserver talks to has taken over nothing.
-    let has_taken_over = context.soft.with(|cluster, _, _| !cluster.servers().is_empty());
+    let has_taken_over = context.soft.with(|cluster, _, _| !cluster.servers.is_empty());
     if !has_taken_over || context.clock.wall().since(incarnation.began_at) > TOLD_FOR {
         return Ok(());
     }

@@ -356,7 +356,7 @@ impl Lengths {
     /// A lease that has run out stays in the chunk's row, and revoking it needs a replica. So a single server that is down would block
     /// every snapshot above its files.
     pub(crate) fn revoke_idle_leases_of_single_replicas(&self, reign: &Reign) -> Result<()> {
-        if self.context.soft.with(|cluster, _, _| cluster.servers().len()) < 2 {
+        if self.context.soft.with(|cluster, _, _| cluster.servers.len()) < 2 {
             return Ok(());
         }
         let mut started = 0;

@@ -107,7 +107,7 @@ impl<'a> RepairPlanner<'a> {
         traffic: &'a mut CopyTraffic,
     ) -> Result<Self> {
         let (bytes_per_second, min_replicas) = (read::repair_rate(view)?, read::min_replicas(view)?);
-        traffic.set_server_count(cluster.servers().len());
+        traffic.set_server_count(cluster.servers.len());
         Ok(Self {
             cluster,
             view,
@@ -283,7 +283,7 @@ fn next_weak_chunks_marking_trash(
 /// The next chunks without a current replica, starting at the handle `searched`. Moves `searched` past them for
 /// the next call, or back to the start after the last chunk.
 fn next_unreadable_chunks(cluster: &Cluster, searched: &mut ChunkHandle) -> Vec<ChunkHandle> {
-    let unreadable = cluster.counted.unreadable_chunks().iter_from(*searched).map(|(handle, ())| handle);
+    let unreadable = cluster.counted.unreadable.iter_from(*searched).map(|(handle, ())| handle);
     let unreadable: Vec<ChunkHandle> = unreadable.take(repair::LOOKED_AT_MAX).collect();
     let last = unreadable.last().filter(|_| unreadable.len() == repair::LOOKED_AT_MAX);
     *searched = ChunkHandle::from_raw(last.map_or(0, |last| last.raw() + 1));
@@ -299,7 +299,7 @@ fn next_chunks_to_drain(
     wall: UnixMs,
     is_eligible: impl Fn(ChunkHandle) -> bool,
 ) -> Vec<ChunkHandle> {
-    let drains = cluster.plans.drains().values().filter(|drain| !drain.chunks.is_empty());
+    let drains = cluster.plans.drains.values().filter(|drain| !drain.chunks.is_empty());
     let count = drains.clone().count().max(1);
     // All drains go on at the same time.
     let next_of = |drain: &Drain| {
@@ -321,7 +321,7 @@ fn next_movable_chunks(
     chunks: impl Iterator<Item = (ChunkHandle, Moment)>,
 ) -> Vec<ChunkHandle> {
     let is_movable = |(handle, _): &(ChunkHandle, Moment)| {
-        cluster.counted.weak_chunks().get(*handle).is_none_or(|weak| weak.live > 0 && !weak.needs_repair())
+        cluster.counted.weak.get(*handle).is_none_or(|weak| weak.live > 0 && !weak.needs_repair())
     };
     let is_due = |(handle, since): &(ChunkHandle, Moment)| {
         let lease = read::chunk(view, *handle).ok().and_then(|chunk| chunk.lease);
@@ -339,12 +339,8 @@ fn next_leaving_chunks(
     wall: UnixMs,
     is_eligible: impl Fn(ChunkHandle) -> bool,
 ) -> Vec<ChunkHandle> {
-    let leaving = cluster
-        .on_bad_disks
-        .leaving_chunks()
-        .iter()
-        .take(SEARCHED_MAX)
-        .map(|(handle, since)| (*handle, *since));
+    let leaving =
+        cluster.on_bad_disks.leaving.iter().take(SEARCHED_MAX).map(|(handle, since)| (*handle, *since));
     next_movable_chunks(cluster, view, now, wall, leaving.filter(|(handle, _)| is_eligible(*handle)))
 }
 
@@ -356,7 +352,7 @@ fn next_chunks_with_gaps(
     searched: &mut ChunkHandle,
     is_eligible: impl Fn(ChunkHandle) -> bool,
 ) -> Vec<ChunkHandle> {
-    let mut all = cluster.on_bad_disks.chunks_with_gaps().range(*searched..).copied();
+    let mut all = cluster.on_bad_disks.with_gaps.range(*searched..).copied();
     let mut next: Vec<ChunkHandle> = all.by_ref().take(repair::LOOKED_AT_MAX).collect();
     *searched = all.next().unwrap_or_default();
     next.retain(|handle| {
@@ -374,11 +370,10 @@ fn next_misplaced_chunks(
     wall: UnixMs,
     is_eligible: impl Fn(ChunkHandle) -> bool,
 ) -> Vec<ChunkHandle> {
-    let misplaced =
-        cluster.misplaced.misplaced_chunks().iter().take(SEARCHED_MAX).filter(|(handle, known)| {
-            let is_leased = known.leased_until.is_some_and(|end| end > wall);
-            repair::is_move_due(now.since(known.since), is_leased) && is_eligible(**handle)
-        });
+    let misplaced = cluster.misplaced.chunks.iter().take(SEARCHED_MAX).filter(|(handle, known)| {
+        let is_leased = known.leased_until.is_some_and(|end| end > wall);
+        repair::is_move_due(now.since(known.since), is_leased) && is_eligible(**handle)
+    });
     misplaced.map(|(handle, _)| *handle).take(repair::LOOKED_AT_MAX).collect()
 }
 
@@ -441,7 +436,7 @@ impl RepairPlanner<'_> {
     /// Plans up to `count` grants in which the members of a chunk repair each other.
     fn plan_block_repairs(&mut self, count: usize, failures: impl Fn(ChunkHandle) -> Option<u32>) {
         let (cluster, limit) = (self.cluster, self.jobs.len() + count);
-        let chunks = cluster.on_bad_disks.chunks_with_repairable_blocks().iter().take(SEARCHED_MAX);
+        let chunks = cluster.on_bad_disks.repairable.iter().take(SEARCHED_MAX);
         for (handle, since) in
             chunks.filter(|(handle, _)| failures(**handle).is_some()).take(repair::LOOKED_AT_MAX)
         {
@@ -519,16 +514,16 @@ impl Repairer {
             return Ok(Vec::new());
         }
         let jobs = self.context.soft.with(|cluster, view, now| {
-            if cluster.is_taking_many_reports(now) || cluster.silences.is_mass_silence() {
+            if cluster.is_taking_many_reports(now) || cluster.silences.is_mass_silence {
                 return Ok(Vec::new());
             }
             repairs.backoffs.retain(|handle| {
-                cluster.counted.weak_chunks().contains(handle)
+                cluster.counted.weak.contains(handle)
                     || cluster.on_bad_disks.has_repairable_blocks(handle)
-                    || cluster.on_bad_disks.leaving_chunks().contains_key(&handle)
-                    || cluster.misplaced.misplaced_chunks().contains_key(&handle)
-                    || cluster.counted.over_replicated_chunks().contains(&handle)
-                    || cluster.plans.drains().values().any(|drain| drain.chunks.contains(&handle))
+                    || cluster.on_bad_disks.leaving.contains_key(&handle)
+                    || cluster.misplaced.chunks.contains_key(&handle)
+                    || cluster.counted.surplus.contains(&handle)
+                    || cluster.plans.drains.values().any(|drain| drain.chunks.contains(&handle))
             });
             self.plan_repairs(&mut repairs, cluster, view, now)
         })?;
@@ -609,7 +604,7 @@ impl Repairer {
         };
         slowly_written.retain(|handle| is_eligible(*handle));
         planner.plan_replacements(slowly_written, replacements);
-        let surplus = cluster.counted.over_replicated_chunks().iter().copied().take(SEARCHED_MAX);
+        let surplus = cluster.counted.surplus.iter().copied().take(SEARCHED_MAX);
         let surplus: Vec<_> =
             surplus.filter(|handle| is_eligible(*handle)).take(repair::LOOKED_AT_MAX).collect();
         let mut moved = next_chunks_to_drain(cluster, view, now, wall, is_eligible);

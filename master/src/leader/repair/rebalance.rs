@@ -87,7 +87,7 @@ impl Rebalancing {
         self.measured_at = now;
         self.resting.retain(|_, since| now.since(*since) < REST);
         let mut loads = Vec::new();
-        for (id, server) in cluster.servers().iter() {
+        for (id, server) in cluster.servers.iter() {
             if !server.is_alive(now) || cluster.is_slow_or_draining(*id) {
                 continue;
             }
@@ -147,9 +147,9 @@ fn server_load(id: ServerId, server: &Server) -> ServerLoad {
 /// Whether a replica may move now: its chunk needs no repair, and no client can be writing the chunk.
 pub(super) fn may_move(cluster: &Cluster, chunk: &Chunk, wall: UnixMs) -> bool {
     let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > wall);
-    let has_other_work = cluster.counted.weak_chunks().contains(chunk.handle)
-        || cluster.misplaced.misplaced_chunks().contains_key(&chunk.handle)
-        || cluster.counted.over_replicated_chunks().contains(&chunk.handle);
+    let has_other_work = cluster.counted.weak.contains(chunk.handle)
+        || cluster.misplaced.chunks.contains_key(&chunk.handle)
+        || cluster.counted.surplus.contains(&chunk.handle);
     chunk.pending.is_none() && !is_leased && !has_other_work
 }
 
@@ -166,7 +166,7 @@ impl RepairPlanner<'_> {
         let Self { cluster, view, .. } = *self;
         self.priority = Priority::Rebalancing;
         let mut free_slots =
-            MOVE_SLOTS.max(MOVE_SLOTS_PER_SERVER * cluster.servers().len()).saturating_sub(used_slots);
+            MOVE_SLOTS.max(MOVE_SLOTS_PER_SERVER * cluster.servers.len()).saturating_sub(used_slots);
         let mut searches = SEARCHED_MAX;
         // A busy receiver must not hold up the others.
         imbalance.leave_out_receivers(|server| !self.can_start_copy(server, Direction::In));

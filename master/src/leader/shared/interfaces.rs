@@ -195,8 +195,7 @@ impl SoftState {
         if self.servers_had_time_to_report() {
             return true;
         }
-        let has_drain =
-            !cluster.plans.drains().is_empty() || !cluster.on_bad_disks.leaving_chunks().is_empty();
+        let has_drain = !cluster.plans.drains.is_empty() || !cluster.on_bad_disks.leaving.is_empty();
         let has_reported = |row: &Server| {
             cluster.server(row.server).is_some_and(|known| known.is_alive(now) && known.has_full_report())
         };
@@ -220,7 +219,7 @@ impl SoftState {
         self.with(|cluster, _, now| {
             Ok(servers.iter().filter(|row| !row.is_forgotten()).all(|row| match cluster.server(row.server) {
                 Some(known) if known.is_alive(now) => known.has_full_report(),
-                Some(_) | None => had_time && !cluster.silences.is_mass_silence(),
+                Some(_) | None => had_time && !cluster.silences.is_mass_silence,
             }))
         })
     }

@@ -84,7 +84,7 @@ impl SpaceSurvey {
         }
         let mut totals = pass.totals;
         let (stored, denied) = context.soft.with(|cluster, _, now| {
-            let live = cluster.servers().values().filter(|server| server.is_alive(now));
+            let live = cluster.servers.values().filter(|server| server.is_alive(now));
             live.fold((0_u64, 0_u64), |(stored, denied), server| {
                 (
                     stored.saturating_add(server.replica_bytes()),

@@ -169,7 +169,7 @@ impl OverviewService {
             measured.overview.chunkservers.iter().map(|it| with_space(it.alive, it.total_bytes)).sum();
         let is_outdated = self.context.soft.with(|cluster, _, now| {
             let servers =
-                cluster.servers().values().map(|it| with_space(it.is_alive(now), it.space.total_bytes));
+                cluster.servers.values().map(|it| with_space(it.is_alive(now), it.space.total_bytes));
             !cluster.is_crowded() && servers.sum::<usize>() != then
         });
         if !is_outdated {

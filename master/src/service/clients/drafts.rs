@@ -153,7 +153,7 @@ impl FileService {
     /// Checks that all live chunkservers are new enough to store drafts.
     fn check_servers_support_drafts(&self) -> Result<()> {
         let older = self.context.soft.with(|cluster, _, now| {
-            let mut alive = cluster.servers().values().filter(|server| server.is_alive(now));
+            let mut alive = cluster.servers.values().filter(|server| server.is_alive(now));
             alive.find(|server| server.release.is_empty()).map(|server| server.address.clone())
         });
         let Some(address) = older else { return Ok(()) };

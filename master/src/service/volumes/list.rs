@@ -106,7 +106,7 @@ impl VolumeService {
 
     fn check_chunkservers_know_volumes(&self) -> Result<()> {
         let older = self.context.soft.with(|cluster, _, now| {
-            let mut servers = cluster.servers().iter();
+            let mut servers = cluster.servers.iter();
             servers.find(|(_, server)| server.is_alive(now) && is_older(&server.release)).map(|(id, _)| *id)
         });
         older.map_or(Ok(()), |server| {
