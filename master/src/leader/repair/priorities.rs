@@ -290,93 +290,6 @@ fn next_unreadable_chunks(cluster: &Cluster, searched: &mut ChunkHandle) -> Vec<
     unreadable
 }
 
-/// The next chunks to move off drained servers. A weak chunk must be repaired before it moves, unless its missing
-/// replicas are all on servers in maintenance: repair doesn't replace those.
-fn next_chunks_to_drain(
-    cluster: &Cluster,
-    view: &dyn View,
-    now: Moment,
-    wall: UnixMs,
-    is_eligible: impl Fn(ChunkHandle) -> bool,
-) -> Vec<ChunkHandle> {
-    let drains = cluster.plans.drains.values().filter(|drain| !drain.chunks.is_empty());
-    let count = drains.clone().count().max(1);
-    // All drains go on at the same time.
-    let next_of = |drain: &Drain| {
-        let chunks =
-            drain.chunks.iter().take(SEARCHED_MAX.div_ceil(count)).filter(|handle| is_eligible(**handle));
-        next_movable_chunks(cluster, view, now, wall, chunks.map(|handle| (*handle, drain.since)))
-            .into_iter()
-            .take(repair::LOOKED_AT_MAX.div_ceil(count))
-    };
-    drains.flat_map(next_of).collect()
-}
-
-/// Those of these chunks that may move now. Each comes with the time since which it has to.
-fn next_movable_chunks(
-    cluster: &Cluster,
-    view: &dyn View,
-    now: Moment,
-    wall: UnixMs,
-    chunks: impl Iterator<Item = (ChunkHandle, Moment)>,
-) -> Vec<ChunkHandle> {
-    let is_movable = |(handle, _): &(ChunkHandle, Moment)| {
-        cluster.counted.weak.get(*handle).is_none_or(|weak| weak.live > 0 && !weak.needs_repair())
-    };
-    let is_due = |(handle, since): &(ChunkHandle, Moment)| {
-        let lease = read::chunk(view, *handle).ok().and_then(|chunk| chunk.lease);
-        let is_leased = lease.is_some_and(|lease| lease.expires_at > wall);
-        !is_leased || repair::is_move_due(now.since(*since), true)
-    };
-    chunks.filter(is_movable).filter(is_due).map(|(handle, _)| handle).take(repair::LOOKED_AT_MAX).collect()
-}
-
-/// The next chunks to move off disks that are being emptied.
-fn next_leaving_chunks(
-    cluster: &Cluster,
-    view: &dyn View,
-    now: Moment,
-    wall: UnixMs,
-    is_eligible: impl Fn(ChunkHandle) -> bool,
-) -> Vec<ChunkHandle> {
-    let leaving =
-        cluster.on_bad_disks.leaving.iter().take(SEARCHED_MAX).map(|(handle, since)| (*handle, *since));
-    next_movable_chunks(cluster, view, now, wall, leaving.filter(|(handle, _)| is_eligible(*handle)))
-}
-
-/// The next chunks with lost blocks whose other blocks have to be copied.
-fn next_chunks_with_gaps(
-    cluster: &Cluster,
-    view: &dyn View,
-    now: Moment,
-    searched: &mut ChunkHandle,
-    is_eligible: impl Fn(ChunkHandle) -> bool,
-) -> Vec<ChunkHandle> {
-    let mut all = cluster.on_bad_disks.with_gaps.range(*searched..).copied();
-    let mut next: Vec<ChunkHandle> = all.by_ref().take(repair::LOOKED_AT_MAX).collect();
-    *searched = all.next().unwrap_or_default();
-    next.retain(|handle| {
-        is_eligible(*handle)
-            && !cluster.on_bad_disks.has_repairable_blocks(*handle)
-            && read::chunk(view, *handle)
-                .is_ok_and(|chunk| cluster.has_to_copy_around_gaps(&chunk, view, now))
-    });
-    next
-}
-
-fn next_misplaced_chunks(
-    cluster: &Cluster,
-    now: Moment,
-    wall: UnixMs,
-    is_eligible: impl Fn(ChunkHandle) -> bool,
-) -> Vec<ChunkHandle> {
-    let misplaced = cluster.misplaced.chunks.iter().take(SEARCHED_MAX).filter(|(handle, known)| {
-        let is_leased = known.leased_until.is_some_and(|end| end > wall);
-        repair::is_move_due(now.since(known.since), is_leased) && is_eligible(**handle)
-    });
-    misplaced.map(|(handle, _)| *handle).take(repair::LOOKED_AT_MAX).collect()
-}
-
 /// The urgency of the most urgent repair under way. Less urgent ones wait for it.
 pub(super) fn most_urgent_running(
     under_way: &BTreeMap<ChunkHandle, RepairJob>,
@@ -398,28 +311,96 @@ pub(super) fn is_restorable(cluster: &Cluster, view: &dyn View, handle: ChunkHan
     })
 }
 
-/// The members to remove from a chunk with too many replicas. The remaining members are certainly whole.
-fn surplus_members(
-    cluster: &Cluster,
-    chunk: &Chunk,
-    chunk_bytes: u32,
-    now: Moment,
-    wall: UnixMs,
-) -> BTreeSet<ServerId> {
-    let mut current = cluster.usable_current_members(chunk, &BTreeSet::new(), now);
-    current.retain(|(server, _)| cluster.has_whole_replica(chunk, *server, now));
-    let lease = chunk.lease.as_ref().filter(|lease| lease.expires_at > wall);
-    let primary = lease.map(|lease| lease.primary);
-    let stays = chunk.members.iter().filter(|server| !cluster.is_leaving(**server, chunk.handle));
-    let candidates: Vec<Candidate> =
-        stays.filter_map(|server| cluster.candidate(*server, chunk_bytes, now)).collect();
-    // Relatives leave the same servers. Otherwise each server would keep their shared file.
-    let salt =
-        cluster.servers.relatives_of(chunk).first().map_or(chunk.handle, |first| chunk.handle.min(*first));
-    placement::choose_surplus_members(&current, &candidates, chunk.goal, primary, salt.raw())
-}
-
 impl RepairPlanner<'_> {
+    /// The next chunks to move off drained servers. A weak chunk must be repaired before it moves, unless its missing
+    /// replicas are all on servers in maintenance: repair doesn't replace those.
+    fn next_chunks_to_drain(&self, is_eligible: impl Fn(ChunkHandle) -> bool) -> Vec<ChunkHandle> {
+        let drains = self.cluster.plans.drains.values().filter(|drain| !drain.chunks.is_empty());
+        let count = drains.clone().count().max(1);
+        // All drains go on at the same time.
+        let next_of = |drain: &Drain| {
+            let chunks =
+                drain.chunks.iter().take(SEARCHED_MAX.div_ceil(count)).filter(|handle| is_eligible(**handle));
+            self.next_movable_chunks(chunks.map(|handle| (*handle, drain.since)))
+                .into_iter()
+                .take(repair::LOOKED_AT_MAX.div_ceil(count))
+        };
+        drains.flat_map(next_of).collect()
+    }
+
+    /// Those of these chunks that may move now. Each comes with the time since which it has to.
+    fn next_movable_chunks(&self, chunks: impl Iterator<Item = (ChunkHandle, Moment)>) -> Vec<ChunkHandle> {
+        let Self { cluster, view, now, wall, .. } = *self;
+        let is_movable = |(handle, _): &(ChunkHandle, Moment)| {
+            cluster.counted.weak.get(*handle).is_none_or(|weak| weak.live > 0 && !weak.needs_repair())
+        };
+        let is_due = |(handle, since): &(ChunkHandle, Moment)| {
+            let lease = read::chunk(view, *handle).ok().and_then(|chunk| chunk.lease);
+            let is_leased = lease.is_some_and(|lease| lease.expires_at > wall);
+            !is_leased || repair::is_move_due(now.since(*since), true)
+        };
+        chunks
+            .filter(is_movable)
+            .filter(is_due)
+            .map(|(handle, _)| handle)
+            .take(repair::LOOKED_AT_MAX)
+            .collect()
+    }
+
+    /// The next chunks to move off disks that are being emptied.
+    fn next_leaving_chunks(&self, is_eligible: impl Fn(ChunkHandle) -> bool) -> Vec<ChunkHandle> {
+        let leaving = self.cluster.on_bad_disks.leaving.iter().take(SEARCHED_MAX);
+        let leaving = leaving.map(|(handle, since)| (*handle, *since));
+        self.next_movable_chunks(leaving.filter(|(handle, _)| is_eligible(*handle)))
+    }
+
+    /// The next chunks with lost blocks whose other blocks have to be copied.
+    fn next_chunks_with_gaps(
+        &self,
+        searched: &mut ChunkHandle,
+        is_eligible: impl Fn(ChunkHandle) -> bool,
+    ) -> Vec<ChunkHandle> {
+        let Self { cluster, view, now, .. } = *self;
+        let mut all = cluster.on_bad_disks.with_gaps.range(*searched..).copied();
+        let mut next: Vec<ChunkHandle> = all.by_ref().take(repair::LOOKED_AT_MAX).collect();
+        *searched = all.next().unwrap_or_default();
+        next.retain(|handle| {
+            is_eligible(*handle)
+                && !cluster.on_bad_disks.has_repairable_blocks(*handle)
+                && read::chunk(view, *handle)
+                    .is_ok_and(|chunk| cluster.has_to_copy_around_gaps(&chunk, view, now))
+        });
+        next
+    }
+
+    fn next_misplaced_chunks(&self, is_eligible: impl Fn(ChunkHandle) -> bool) -> Vec<ChunkHandle> {
+        let Self { cluster, now, wall, .. } = *self;
+        let misplaced = cluster.misplaced.chunks.iter().take(SEARCHED_MAX).filter(|(handle, known)| {
+            let is_leased = known.leased_until.is_some_and(|end| end > wall);
+            repair::is_move_due(now.since(known.since), is_leased) && is_eligible(**handle)
+        });
+        misplaced.map(|(handle, _)| *handle).take(repair::LOOKED_AT_MAX).collect()
+    }
+
+    /// The members to remove from a chunk with too many replicas. The remaining members are certainly whole.
+    fn surplus_members(&self, chunk: &Chunk) -> BTreeSet<ServerId> {
+        let Self { cluster, chunk_bytes, now, wall, .. } = *self;
+        let mut current = cluster.usable_current_members(chunk, &BTreeSet::new(), now);
+        current.retain(|(server, _)| cluster.has_whole_replica(chunk, *server, now));
+        let lease = chunk.lease.as_ref().filter(|lease| lease.expires_at > wall);
+        let primary = lease.map(|lease| lease.primary);
+        let stays = chunk.members.iter().filter(|server| !cluster.is_leaving(**server, chunk.handle));
+        let candidates: Vec<Candidate> =
+            stays.filter_map(|server| cluster.candidate(*server, chunk_bytes, now)).collect();
+        // Relatives leave the same servers. Otherwise each server would keep their shared file.
+        let salt = cluster
+            .servers
+            .relatives_of(chunk)
+            .first()
+            .map_or(chunk.handle, |first| chunk.handle.min(*first));
+        placement::choose_surplus_members(&current, &candidates, chunk.goal, primary, salt.raw())
+    }
+
     /// Plans grants that make unreadable chunks readable again, by taking back former members that still have all their data.
     fn plan_restores(&mut self, unreadable: Vec<ChunkHandle>, is_eligible: impl Fn(ChunkHandle) -> bool) {
         for handle in unreadable {
@@ -497,7 +478,7 @@ impl RepairPlanner<'_> {
     fn plan_surplus_removals(&mut self, chunks: Vec<ChunkHandle>, backoffs: &mut RepairBackoffs) {
         for handle in chunks {
             let Some(chunk) = self.chunk_unless_deleted(handle) else { continue };
-            let leaves = surplus_members(self.cluster, &chunk, self.chunk_bytes, self.now, self.wall);
+            let leaves = self.surplus_members(&chunk);
             let wanted = RepairRequest { leaves, ..RepairPurpose::Trim.into() };
             if wanted.leaves.is_empty() || self.plan_repair(handle, wanted) == PlanOutcome::Impossible {
                 backoffs.record_failure(handle, self.now);
@@ -607,10 +588,10 @@ impl Repairer {
         let surplus = cluster.counted.surplus.iter().copied().take(SEARCHED_MAX);
         let surplus: Vec<_> =
             surplus.filter(|handle| is_eligible(*handle)).take(repair::LOOKED_AT_MAX).collect();
-        let mut moved = next_chunks_to_drain(cluster, view, now, wall, is_eligible);
-        moved.extend(next_leaving_chunks(cluster, view, now, wall, is_eligible));
-        moved.extend(next_misplaced_chunks(cluster, now, wall, is_eligible));
-        moved.extend(next_chunks_with_gaps(cluster, view, now, searched_gaps, is_eligible));
+        let mut moved = planner.next_chunks_to_drain(is_eligible);
+        moved.extend(planner.next_leaving_chunks(is_eligible));
+        moved.extend(planner.next_misplaced_chunks(is_eligible));
+        moved.extend(planner.next_chunks_with_gaps(searched_gaps, is_eligible));
         let moves = under_way.values().filter(|job| job.purpose == RepairPurpose::Balance).count();
         let is_idle = planner.jobs.is_empty() && moves == under_way.len();
         let has_other_work = !is_idle || !surplus.is_empty() || !moved.is_empty();
@@ -618,14 +599,12 @@ impl Repairer {
         if !has_other_work {
             let moving = under_way.values().map(|job| job.copy.slots()).sum();
             planner.plan_reunions(&reunions, is_eligible);
-            planner.plan_moves(imbalance, balance, moving, chunk_bytes, is_eligible);
+            planner.plan_moves(imbalance, balance, moving, is_eligible);
         }
         planner.plan_surplus_removals(surplus, backoffs);
         for handle in moved {
-            let wanted = RepairRequest::after_failures(
-                RepairPurpose::Move,
-                backoffs.failures_unless_paused(handle, now),
-            );
+            let failed = backoffs.failures_unless_paused(handle, now);
+            let wanted = RepairRequest::after_failures(RepairPurpose::Move, failed);
             if planner.plan_repair(handle, wanted) == PlanOutcome::Impossible {
                 backoffs.record_failure(handle, now);
             }

@@ -159,7 +159,6 @@ impl RepairPlanner<'_> {
         imbalance: Option<Imbalance>,
         balance: &mut Rebalancing,
         used_slots: usize,
-        chunk_bytes_max: u32,
         is_open: impl Fn(ChunkHandle) -> bool,
     ) {
         let Some(mut imbalance) = imbalance else { return };
@@ -187,7 +186,7 @@ impl RepairPlanner<'_> {
                 // Moving one replica of a shared file frees nothing.
                 let (bytes, is_shared) =
                     (server.stored_bytes_of(stored), server.footprints.shared_file_of(stored).is_some());
-                if bytes == 0 || is_shared || replica.length > chunk_bytes_max || !is_open(handle) {
+                if bytes == 0 || is_shared || replica.length > self.chunk_bytes || !is_open(handle) {
                     continue;
                 }
                 let chunk = read::chunk(view, handle);
