@@ -14,7 +14,9 @@ use tokio::sync::watch;
 
 use super::Leadership;
 use super::hand_over::HAND_OVER_TIMEOUT;
-use super::membership::{Members, PROMOTE_LAG_MAX, answering_members, list_members, replication_lags};
+use super::membership::{
+    Members, PROMOTE_LAG_MAX, answering_members, list_members, list_voters, replication_lags,
+};
 use super::reports::hanging_disks::DiskCondition;
 use super::storage::activity::DiskActivity;
 
@@ -127,11 +129,7 @@ impl DiskWatch {
 
     async fn hand_over(&self) {
         let metrics = self.members.metrics();
-        let voters: Vec<MasterId> = list_members(&metrics)
-            .into_iter()
-            .filter(|member| member.voter)
-            .map(|member| member.id)
-            .collect();
+        let voters = list_voters(&metrics);
         let answering = answering_members(&metrics);
         let candidates: Vec<Candidate> = replication_lags(&metrics, &self.members.network)
             .into_iter()

@@ -7,7 +7,7 @@ use gfs_proto::{Error, Result};
 use tokio::time::timeout;
 
 use super::Node;
-use super::membership::answering_members;
+use super::membership::{answering_members, list_voters};
 
 const LOG_TARGET: &str = "gfs_master::raft::hand_over";
 
@@ -57,8 +57,7 @@ impl Node {
 
     /// The voter that lags least. One whose disk hangs can't lead, and those that are silent or lack reports come last.
     pub(super) fn best_successor(&self) -> Option<MasterId> {
-        let voters: Vec<MasterId> =
-            self.membership().into_iter().filter(|member| member.voter).map(|member| member.id).collect();
+        let voters = list_voters(&self.metrics());
         let answering = answering_members(&self.metrics());
         let can_lead = |id: &MasterId| voters.contains(id) && self.disk_hangs_for(*id).is_none();
         let lags = self.replication_lags().into_iter().filter(|(id, _)| can_lead(id));

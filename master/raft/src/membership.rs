@@ -119,6 +119,10 @@ pub(super) fn list_members(metrics: &Metrics) -> Vec<Member> {
     members_of(&metrics.membership_config)
 }
 
+pub(super) fn list_voters(metrics: &Metrics) -> Vec<MasterId> {
+    list_members(metrics).into_iter().filter(|member| member.voter).map(|member| member.id).collect()
+}
+
 pub(super) fn members_of(membership: &StoredMembership) -> Vec<Member> {
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let member = |(id, node): (&u64, &MasterNode)| Member {

@@ -301,10 +301,7 @@ impl Node {
     async fn try_raise_cluster_version_to(&self, level: u32) -> Result<bool> {
         // After `NotUpgraded` a client tries an older call with a new request id. That is safe only if no earlier
         // leader has applied the command. So only the leader refuses, and only with the newest state.
-        let leadership = self.inner.leadership.borrow().clone();
-        if !leadership.leading {
-            return Err(Error::NotLeader { leader: leadership.leader.map(|(_, address)| address) });
-        }
+        self.check_leading()?;
         self.read_index().await?;
         Ok(read::cluster_level(&self.view())? >= level
             || self.raise_to_common_cluster_version().await? >= level)
@@ -485,9 +482,9 @@ impl Node {
 
     /// Whether a master is the only voter of a group that has had at least three, as after `gfs master recover`.
     pub fn is_last_voter(&self, master: MasterId) -> bool {
-        let voters = self.membership().into_iter().filter(|member| member.voter).map(|member| member.id);
+        let voters = membership::list_voters(&self.metrics());
         let had_three = |known: Vec<MasterRow>| known.iter().filter(|known| !known.shadow).count() >= 3;
-        voters.eq([master]) && read::masters(&self.view()).is_ok_and(had_three)
+        voters == [master] && read::masters(&self.view()).is_ok_and(had_three)
     }
 
     /// Why this master reaches no leader: the voters that don't answer it, or else `error`.

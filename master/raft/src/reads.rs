@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gfs_proto::id::{LogIndex, MasterId};
+use gfs_proto::id::{LogIndex, MasterId, Term};
 use gfs_proto::time::UnixMs;
 use gfs_proto::trace::{self, Place};
 use gfs_proto::{Error, Result, fault, pb};
@@ -180,12 +180,16 @@ impl Node {
             let free_bytes = room.free_bytes(own);
             let applied = *applied.borrow();
             async move {
-                let (confirmed, group) =
-                    network.read_index(&address, clock.common_time(), free_bytes, applied, recency).await?;
-                if let Some(time) = group {
-                    clock.set_common_time(time);
+                let group = clock.common_time();
+                let reply = network.ask_leader(&address, group, free_bytes, Some(applied), recency).await?;
+                if let Some(group_ms) = reply.group_ms {
+                    clock.set_common_time(UnixMs::from_raw(group_ms));
                 }
-                Ok(confirmed)
+                Ok(ReadIndex {
+                    term: Term::from_raw(reply.term),
+                    leader: MasterId::from_raw(reply.leader),
+                    index: LogIndex::from_raw(reply.index),
+                })
             }
         };
         let round = make_round_asking_leader(self.leadership(), ask);

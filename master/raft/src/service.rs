@@ -144,13 +144,7 @@ impl RaftService {
     }
 
     fn encode_reply(&self, to: u64, body: &impl prost::Message) -> Response<pb::RaftMessage> {
-        Response::new(pb::RaftMessage {
-            cluster: self.cluster.to_string(),
-            target: to,
-            source: self.id,
-            format: u32::from(FORMAT),
-            body: body.encode_to_vec().into(),
-        })
+        Response::new(self.members.network.wrap_in_envelope(to, body))
     }
 }
 

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use gfs_proto::path::FilePath;
-use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
 use gfs_state::lookup::volumes::own_volume;
 use pb::snapshot_frame::Part;
@@ -222,11 +221,4 @@ impl<Source: Read> BackupReader<Source> {
 /// The path of the volume whose backup begins with these bytes; `None` for the backup of a root group.
 pub fn volume_of_backup(beginning: impl Read) -> Result<Option<FilePath>> {
     Ok(FilePath::parse(&BackupReader::open(beginning)?.1.volume).ok())
-}
-
-impl BackupHeader {
-    /// The backup contains everything that was acknowledged before this date.
-    pub(crate) fn date(&self) -> UnixMs {
-        UnixMs::from_raw(self.date_ms)
-    }
 }

@@ -162,7 +162,7 @@ fn restore_blocking(
             .map_err(|error| directory_error(dir, error))?;
         data_dir.become_member(member)?;
         data_dir.mark_started()?;
-        Ok(FoundedGroup { cluster, master, date: head.date(), volume })
+        Ok(FoundedGroup { cluster, master, date: UnixMs::from_raw(head.date_ms), volume })
     })();
     if let Err(error) = fs::remove_dir_all(&unfinished) {
         tracing::warn!(target: LOG_TARGET, path = %unfinished.display(), %error, "could not delete the temporary files of a restore");

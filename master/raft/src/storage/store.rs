@@ -333,8 +333,7 @@ impl StateStore {
     }
 
     pub(crate) fn check_tables(&self) -> io::Result<()> {
-        let live = self.live.read().clone();
-        check_tables(&live.db)
+        check_tables(&self.live_database().db)
     }
 
     pub(crate) fn workers(&self) -> &Workers {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
-use gfs_proto::id::{ClusterId, LogIndex, MasterId, Term, Uuid};
+use gfs_proto::id::{ClusterId, LogIndex, MasterId, Uuid};
 use gfs_proto::leader::Master;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::{Moment, UnixMs};
@@ -46,7 +46,6 @@ use super::message::{
 use super::message_size::MessageSize;
 use super::refusals::RefusalWarnings;
 use super::spare_members::SpareMembers;
-use crate::ReadIndex;
 use crate::identity::MemberIdentity;
 use crate::reports::apply_backlogs::ApplyBacklogs;
 use crate::reports::clock::GroupClock;
@@ -261,30 +260,23 @@ impl Network {
         Ok(channel)
     }
 
+    pub(crate) fn wrap_in_envelope(&self, target: u64, body: &impl prost::Message) -> pb::RaftMessage {
+        pb::RaftMessage {
+            cluster: self.cluster.to_string(),
+            target,
+            source: self.source,
+            format: u32::from(codec::FORMAT),
+            body: body.encode_to_vec().into(),
+        }
+    }
+
     fn peer_client(&self, address: &str) -> gfs_proto::Result<PeerClient<Channel>> {
         Ok(PeerClient::new(self.channel(address, ConnectionPurpose::Peer)?))
     }
 
     /// Asks the leader for its read index and the masters' common time. The request reports our own clock,
     /// the masters' common time as we know it, the free space on our disk, and our last applied entry.
-    pub(crate) async fn read_index(
-        &self,
-        address: &str,
-        group: Option<UnixMs>,
-        free_bytes: Option<u64>,
-        applied: LogIndex,
-        recency: Recency,
-    ) -> gfs_proto::Result<(ReadIndex, Option<UnixMs>)> {
-        let reply = self.ask_leader(address, group, free_bytes, Some(applied), recency).await?;
-        let confirmed = ReadIndex {
-            term: Term::from_raw(reply.term),
-            leader: MasterId::from_raw(reply.leader),
-            index: LogIndex::from_raw(reply.index),
-        };
-        Ok((confirmed, reply.group_ms.map(UnixMs::from_raw)))
-    }
-
-    async fn ask_leader(
+    pub(crate) async fn ask_leader(
         &self,
         address: &str,
         group: Option<UnixMs>,
@@ -312,7 +304,8 @@ impl Network {
                 .examined
                 .count_of(MasterId::from_raw(self.source), self.environment.clock.moment()),
         };
-        self.call_with_timeout(address, PEER_TIMEOUT, peer.read_index(question)).await
+        self.call_with_timeout(address, ConnectionPurpose::Peer, PEER_TIMEOUT, peer.read_index(question))
+            .await
     }
 
     pub(crate) async fn ask_master<T, F>(
@@ -324,11 +317,9 @@ impl Network {
         F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
         let master = Master::of_cluster(self.channel(address, ConnectionPurpose::Overview)?, self.cluster);
-        let answer = tokio::time::timeout(PEER_TIMEOUT, call(master)).await.map_err(|_| {
-            self.drop_connection(address, ConnectionPurpose::Overview);
-            Error::unavailable(format!("{address} did not answer in time"))
-        })?;
-        Ok(answer?.into_inner())
+        // Pinned here, because each function that takes this large future by value needs room for a copy.
+        let asked = std::pin::pin!(call(master));
+        self.call_with_timeout(address, ConnectionPurpose::Overview, PEER_TIMEOUT, asked).await
     }
 
     /// Asks the leader whether this master is a member.
@@ -348,14 +339,7 @@ impl Network {
         address: &str,
         own_address: &str,
     ) -> gfs_proto::Result<()> {
-        let body = prost::Message::encode_to_vec(&own_address.to_owned()).into();
-        let message = pb::RaftMessage {
-            cluster: self.cluster.to_string(),
-            target,
-            source: self.source,
-            format: u32::from(codec::FORMAT),
-            body,
-        };
+        let message = self.wrap_in_envelope(target, &own_address.to_owned());
         // A new connection each time: an old one may lead to a machine that is gone.
         let channel = net::channel(self.environment.net.clone(), address, REPLACED_TIMEOUT)?;
         let mut client = RaftClient::new(channel);
@@ -391,7 +375,7 @@ impl Network {
         };
         let asked =
             async { peer.join(question).await.map_err(|status| explain_if_not_a_master(master, status)) };
-        let reply = self.call_with_timeout(master, JOIN_TIMEOUT, asked).await?;
+        let reply = self.call_with_timeout(master, ConnectionPurpose::Peer, JOIN_TIMEOUT, asked).await?;
         if reply.stranger {
             return Ok(None);
         }
@@ -409,7 +393,8 @@ impl Network {
             master: self.source,
             address: own_address.to_owned(),
         };
-        Ok(self.call_with_timeout(address, PEER_TIMEOUT, peer.introduce(introduction)).await?.master)
+        let asked = peer.introduce(introduction);
+        Ok(self.call_with_timeout(address, ConnectionPurpose::Peer, PEER_TIMEOUT, asked).await?.master)
     }
 
     /// Asks another master about its state.
@@ -420,23 +405,21 @@ impl Network {
     ) -> gfs_proto::Result<pb::ExamineReply> {
         let mut master =
             pb::checks_client::ChecksClient::new(self.channel(address, ConnectionPurpose::Comparison)?);
-        let Ok(answer) = tokio::time::timeout(EXAMINE_TIMEOUT, master.examine(question)).await else {
-            self.drop_connection(address, ConnectionPurpose::Comparison);
-            return Err(Error::unavailable(format!("{address} did not answer in time")));
-        };
-        Ok(answer?.into_inner())
+        let asked = std::pin::pin!(master.examine(question));
+        self.call_with_timeout(address, ConnectionPurpose::Comparison, EXAMINE_TIMEOUT, asked).await
     }
 
     async fn call_with_timeout<T>(
         &self,
         address: &str,
+        purpose: ConnectionPurpose,
         timeout: Duration,
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     ) -> gfs_proto::Result<T> {
         match tokio::time::timeout(timeout, call).await {
             Ok(answer) => Ok(answer?.into_inner()),
             Err(_) => {
-                self.drop_connection(address, ConnectionPurpose::Peer);
+                self.drop_connection(address, purpose);
                 Err(Error::unavailable(format!("{address} did not answer in time")))
             }
         }
@@ -530,19 +513,10 @@ impl PeerConnection {
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    fn wrap_in_envelope(&self, body: &impl prost::Message) -> pb::RaftMessage {
-        pb::RaftMessage {
-            cluster: self.network.cluster.to_string(),
-            target: self.target,
-            source: self.network.source,
-            format: u32::from(codec::FORMAT),
-            body: body.encode_to_vec().into(),
-        }
-    }
-
     /// Asks whether the leader with this vote is gone. The caller limits the time.
     pub(crate) async fn ask_if_gone(&self, leader: Vote) -> gfs_proto::Result<GoneReply> {
-        let answer = self.client()?.is_leader_gone(self.wrap_in_envelope(&GoneBody::new(leader))).await?;
+        let question = self.network.wrap_in_envelope(self.target, &GoneBody::new(leader));
+        let answer = self.client()?.is_leader_gone(question).await?;
         message::decode_body(answer.get_ref()).map_err(Error::internal)
     }
 
@@ -555,7 +529,7 @@ impl PeerConnection {
     ) -> Result<Reply, RPCError<TypeConfig>> {
         let client = self.client().map_err(unreachable_error)?;
         let answer = tokio::select! {
-            answer = call(client, self.wrap_in_envelope(body)) => {
+            answer = call(client, self.network.wrap_in_envelope(self.target, body)) => {
                 answer.map_err(|status| unreachable_error(self.note_refusal_and_convert(status)))?.into_inner()
             }
             () = limit => {
@@ -744,7 +718,8 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         // The whole transfer has no timeout. It is aborted when it makes no progress.
-        let start = self.wrap_in_envelope(&message::SnapshotStart::new(&vote, &snapshot.meta));
+        let start =
+            self.network.wrap_in_envelope(self.target, &message::SnapshotStart::new(&vote, &snapshot.meta));
         let sending =
             async { checkpoint_transfer::send_checkpoint(self.client()?, start, &snapshot.snapshot).await };
         let answer = tokio::select! {
