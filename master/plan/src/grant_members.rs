@@ -8,10 +8,11 @@ use gfs_proto::{Error, Result};
 use super::placement::{self, Candidate, Urgency};
 use super::tie_break_hash;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum WantedMembers {
     /// The members that have the content. New members join only if a write needs them, so that writes rarely
     /// wait for a copy. Repair adds the others later.
+    #[default]
     Survivors,
     /// Adds one new member, so that every chunk with too few replicas gets its second before any gets its third.
     /// Members on servers that are being drained don't count as replicas.

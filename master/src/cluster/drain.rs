@@ -33,7 +33,7 @@ pub(crate) struct PlannedServers {
     pub(super) shards_lost_after: Duration,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Drain {
     /// When this master learned of the drain.
     pub(crate) since: Moment,
@@ -144,12 +144,7 @@ impl Cluster {
         drains.retain(|server, _| drained.contains(server));
         let known = drains.len();
         for server in drained {
-            drains.entry(server).or_insert(Drain {
-                since: now,
-                chunks: BTreeSet::new(),
-                handed_over: BTreeSet::new(),
-                is_counted: false,
-            });
+            drains.entry(server).or_insert(Drain { since: now, ..Drain::default() });
         }
         if drains.len() > known {
             self.plans.restart_count();

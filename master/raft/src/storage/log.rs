@@ -259,7 +259,7 @@ impl LogStore {
             vote: Mutex::new(vote),
             newest_vote: Mutex::new(vote),
             committed: Mutex::new(committed),
-            poison: Arc::new(Poison::new()),
+            poison: Arc::default(),
             activity: DiskActivity::default(),
             slow_sync: Mutex::default(),
             sync_takes: Mutex::default(),

@@ -21,17 +21,13 @@ impl Drop for PanicGuard<'_> {
 }
 
 /// The first failure of a store, if there was one.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Poison {
     first: OnceLock<String>,
     failed: watch::Sender<bool>,
 }
 
 impl Poison {
-    pub(crate) fn new() -> Self {
-        Self { first: OnceLock::new(), failed: watch::channel(false).0 }
-    }
-
     /// Records a failure; only the first one is kept.
     pub(crate) fn record_failure(&self, error: impl std::fmt::Display) -> io::Error {
         if self.first.set(error.to_string()).is_ok() {

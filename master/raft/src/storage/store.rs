@@ -327,7 +327,7 @@ impl StateStore {
             serial: AtomicU64::new(serial + 1),
             flush: BackgroundFlush::default(),
             comparisons: Comparisons::default(),
-            poison: Arc::new(Poison::new()),
+            poison: Arc::default(),
             activity: DiskActivity::default(),
         })
     }

@@ -14,6 +14,7 @@ use crate::leader::shared::interfaces::SoftState;
 /// Rows of each table in one step. Heartbeats wait while these chunks are judged.
 pub(super) const STEP_ROWS: usize = 250;
 
+#[derive(Default)]
 pub(super) struct Pass {
     pub(super) begins_at: Moment,
     /// Rules belong to files, and a chunk does not know its files.
@@ -28,13 +29,7 @@ pub(super) struct Pass {
 impl Pass {
     pub(super) fn beginning_at(begins_at: Moment) -> Self {
         let (next_place, next_chunk) = (Some(FileChunk::default()), Some(ChunkHandle::default()));
-        Self {
-            begins_at,
-            next_place,
-            next_chunk,
-            totals: CodingOverview::default(),
-            buffer: ChunkRows::default(),
-        }
+        Self { begins_at, next_place, next_chunk, ..Self::default() }
     }
 
     pub(super) fn count_next_chunks(&mut self, view: &dyn View, soft: &SoftState) -> Result<(), Rejected> {

@@ -50,9 +50,10 @@ impl ShardChange {
 }
 
 /// The pieces that a grant should name.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) enum WantedForm {
     /// The form that the chunk has. A grant with a writer always has replicas.
+    #[default]
     Present,
     /// A coded chunk gets its full goal of replicas, or stays coded.
     Replicas,

@@ -12,7 +12,7 @@ use gfs_state::Chunk;
 use super::forms::WantedForm;
 use crate::cluster::Cluster;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct GrantOptions {
     /// Whether clients may write after the grant. If not, the grant only makes the members equal and readable.
     pub(crate) writer: bool,
@@ -36,17 +36,7 @@ pub(crate) struct GrantOptions {
 impl GrantOptions {
     /// A grant to the servers that already hold the content.
     pub(crate) fn new(writer: bool) -> Self {
-        Self {
-            writer,
-            wanted_members: WantedMembers::Survivors,
-            avoid: BTreeSet::new(),
-            joiners: None,
-            leaves: BTreeSet::new(),
-            for_client: false,
-            avoid_as_primary: None,
-            form: WantedForm::Present,
-            decides_writes: false,
-        }
+        Self { writer, ..Self::default() }
     }
     /// A grant that allows no writes. It revokes the lease, and makes the members equal and readable.
     pub(crate) fn read_only() -> Self {

@@ -205,12 +205,8 @@ impl RepairPlanner<'_> {
                     continue;
                 };
                 search.found = true;
-                let wanted = RepairRequest {
-                    purpose: RepairPurpose::Balance,
-                    leaves: BTreeSet::from([from]),
-                    joins: Some(to),
-                    keeps_sharing: true,
-                };
+                let leaves = BTreeSet::from([from]);
+                let wanted = RepairRequest { leaves, joins: Some(to), ..RepairPurpose::Balance.into() };
                 if self.plan_repair(handle, wanted) == PlanOutcome::Planned {
                     imbalance.record_move(from, to, bytes.into());
                     free_slots = free_slots.saturating_sub(slots_for(bytes.into()));
