@@ -44,11 +44,7 @@ impl ChunksOnBadDisks {
 
     pub(super) fn set(&mut self, handle: ChunkHandle, trouble: DiskTrouble, now: Moment) {
         let Self { repairable, leaving, with_gaps } = self;
-        if trouble.has_gaps {
-            with_gaps.insert(handle);
-        } else {
-            with_gaps.remove(&handle);
-        }
+        super::set_listed(with_gaps, handle, trouble.has_gaps);
         for (chunks, belongs) in [(repairable, trouble.is_repairable), (leaving, trouble.is_leaving)] {
             if belongs {
                 chunks.entry(handle).or_insert(now);

@@ -8,7 +8,7 @@ use gfs_plan::placement::Candidate;
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
 
-use super::{Cluster, Server};
+use super::Cluster;
 
 /// Why a chunkserver gets no new replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,9 +41,7 @@ impl Cluster {
         now: Moment,
     ) -> Vec<Candidate> {
         let servers = self.servers.iter().filter(|(id, _)| !avoid.contains(id));
-        servers
-            .filter_map(|(id, server)| self.candidate_or_obstacle(*id, server, chunk_bytes, now).ok())
-            .collect()
+        servers.filter_map(|(id, _)| self.candidate(*id, chunk_bytes, now)).collect()
     }
 
     /// `None` if the server is not among the [`Self::placement_candidates`].
@@ -58,16 +56,7 @@ impl Cluster {
         chunk_bytes: u32,
         now: Moment,
     ) -> Result<Candidate, Obstacle> {
-        self.candidate_or_obstacle(id, self.servers.get(&id).ok_or(Obstacle::Unknown)?, chunk_bytes, now)
-    }
-
-    fn candidate_or_obstacle(
-        &self,
-        id: ServerId,
-        server: &Server,
-        chunk_bytes: u32,
-        now: Moment,
-    ) -> Result<Candidate, Obstacle> {
+        let server = self.servers.get(&id).ok_or(Obstacle::Unknown)?;
         if !server.is_alive(now) {
             return Err(if server.has_left {
                 Obstacle::Stopped
@@ -91,9 +80,14 @@ impl Cluster {
             return Err(Obstacle::Suspect);
         }
         let candidate = Candidate {
+            server: id,
+            rack: server.rack.clone(),
+            free_bytes: server.space.free_bytes,
+            total_bytes: server.space.total_bytes,
+            recent: server.recent,
+            busy: false,
             slow: self.paces.is_avoided(id),
             failing: server.has_only_bad_disks(),
-            ..server.to_candidate(id)
         };
         if !candidate.has_room(chunk_bytes) {
             if !server.has_reported_space() {

@@ -98,11 +98,7 @@ impl PlannedServers {
                 let pending = chunk.pending.iter().flat_map(|pending| &pending.members);
                 chunk.members.iter().chain(pending).any(|member| member == server)
             });
-            if is_member {
-                drain.chunks.insert(handle);
-            } else {
-                drain.chunks.remove(&handle);
-            }
+            super::set_listed(&mut drain.chunks, handle, is_member);
             drain.handed_over.remove(&handle);
         }
     }

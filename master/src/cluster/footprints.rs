@@ -183,11 +183,8 @@ impl ServerTable {
 impl Cluster {
     pub(super) fn note_whether_shared(&mut self, handle: ChunkHandle, chunk: Option<&Chunk>) {
         let is_shared = |server: &Server| server.footprints.shared_file_of(handle).is_some();
-        if chunk.is_some_and(|chunk| self.servers.member_servers(chunk).any(is_shared)) {
-            self.unchecked_relatives.0.insert(handle);
-        } else {
-            self.unchecked_relatives.0.remove(&handle);
-        }
+        let has_relatives = chunk.is_some_and(|chunk| self.servers.member_servers(chunk).any(is_shared));
+        super::set_listed(&mut self.unchecked_relatives.0, handle, has_relatives);
     }
 
     /// Checks the next chunks that share a file, from `searched` on, and returns the moves that bring their relatives together. A move

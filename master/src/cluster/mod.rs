@@ -146,6 +146,15 @@ pub(crate) struct HeartbeatHead {
     pub(crate) takes_ranges: bool,
 }
 
+/// Adds a chunk to a set, or removes it.
+fn set_listed(chunks: &mut BTreeSet<ChunkHandle>, handle: ChunkHandle, is_listed: bool) {
+    if is_listed {
+        chunks.insert(handle);
+    } else {
+        chunks.remove(&handle);
+    }
+}
+
 impl Cluster {
     pub(crate) fn new(scale: ScaleThresholds) -> Self {
         Self { scale, ..Self::default() }
@@ -370,11 +379,7 @@ impl Cluster {
                 }
             }
         }
-        if is_restored {
-            self.restored.insert(handle);
-        } else {
-            self.restored.remove(&handle);
-        }
+        set_listed(&mut self.restored, handle, is_restored);
         let mut members = Vec::new();
         if let Some(chunk) = chunk.filter(|_| is_damaged) {
             members.extend(

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gfs_plan::placement::Candidate;
 use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, ServerId, Term};
 use gfs_proto::pb;
@@ -434,18 +433,5 @@ impl Server {
             self.lost.clear();
         }
         self.lost.extend(gone.iter().take(LOST_MAX).map(|handle| (*handle, now)));
-    }
-
-    pub(super) fn to_candidate(&self, server: ServerId) -> Candidate {
-        Candidate {
-            server,
-            rack: self.rack.clone(),
-            free_bytes: self.space.free_bytes,
-            total_bytes: self.space.total_bytes,
-            recent: self.recent,
-            busy: false,
-            slow: false,
-            failing: false,
-        }
     }
 }

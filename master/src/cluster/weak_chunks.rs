@@ -308,10 +308,7 @@ impl Cluster {
             deleted: self.counted.weak.get(handle).is_some_and(|weakness| weakness.deleted),
         });
         self.counted.set_weakness(handle, weakness);
-        if confirmed.is_some_and(|chunk| live > copies_goal(chunk)) {
-            self.counted.surplus.insert(handle);
-        } else {
-            self.counted.surplus.remove(&handle);
-        }
+        let has_surplus = confirmed.is_some_and(|chunk| live > copies_goal(chunk));
+        super::set_listed(&mut self.counted.surplus, handle, has_surplus);
     }
 }

@@ -68,9 +68,7 @@ impl<'a> Judge<'a> {
         }
         let step = match &mismatch.wanted {
             Wanted::Unchanged(wait) => return Err(wait.clone()),
-            Wanted::Replicas => self
-                .check_room(chunk.goal, self.chunk_bytes.saturating_mul(SPARE_FACTOR))
-                .map(|()| Step::TurnBack)?,
+            Wanted::Replicas => self.step_to_replicas(chunk)?,
             Wanted::OtherShards { code, rule } => self.step_to_other_code(chunk, *code, rule.racks, pace)?,
             Wanted::Shards { code, rule, known } => {
                 let known = ReplicatedChunk {
@@ -98,6 +96,10 @@ impl<'a> Judge<'a> {
         if chunk.pending.is_some() { Err(Wait::Changing) } else { Ok(step) }
     }
 
+    fn step_to_replicas(&mut self, chunk: &Chunk) -> Result<Step, Wait> {
+        self.check_room(chunk.goal, self.chunk_bytes.saturating_mul(SPARE_FACTOR)).map(|()| Step::TurnBack)
+    }
+
     /// Only the chunks that are being converted need room for their replicas.
     fn step_to_other_code(
         &mut self,
@@ -112,11 +114,7 @@ impl<'a> Judge<'a> {
         let can_be_coded = check_worth_coding(Layout::new(code, length), space, chunk.goal, self.chunk_bytes)
             .and_then(|()| self.check_placement(chunk, code, racks));
         match can_be_coded {
-            Err(_) if is_unsafe => {
-                return self
-                    .check_room(chunk.goal, self.chunk_bytes.saturating_mul(SPARE_FACTOR))
-                    .map(|()| Step::TurnBack);
-            }
+            Err(_) if is_unsafe => return self.step_to_replicas(chunk),
             checked => checked?,
         }
         if let Some(error) = pace.recent_failure(ALL_CODE_CHANGES, self.now) {

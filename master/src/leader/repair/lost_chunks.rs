@@ -115,11 +115,7 @@ async fn watch_chunks_that_have_grown(context: &Context, reign: &Reign) -> Resul
     newer.extend(chunks_that_change_form(context)?);
     let checked: Vec<Result<()>> =
         futures::stream::iter(newer).map(check).buffer_unordered(AT_ONCE).collect().await;
-    checked.into_iter().try_for_each(|done| {
-        done.or_else(
-            |error| if matches!(error, gfs_proto::Error::NoSuchChunk { .. }) { Ok(()) } else { Err(error) },
-        )
-    })
+    checked.into_iter().filter(|done| !matches!(done, Err(gfs_proto::Error::NoSuchChunk { .. }))).collect()
 }
 
 /// If the backup was taken while a writer turned a chunk back, the written replicas have a version that the state knows.
