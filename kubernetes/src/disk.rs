@@ -95,7 +95,7 @@ fn content_of(directory: &Path, role: Role) -> Result<Content> {
                 .is_ok_and(|identity| identity.get(field) == Some(&Value::Null))
         }
         Err(error) if error.kind() == ErrorKind::NotFound => true,
-        Err(error) => return Err(Error::io(format!("read {}", file.display()))(error)),
+        Err(error) => return Err(Error::at_path("read", &file)(error)),
     };
     let has_stores =
         role == Role::Master && ["log", "state"].iter().any(|store| directory.join(store).exists());

@@ -1,6 +1,7 @@
 //! The errors of the program. Their texts go into logs and Events, so they never contain a secret.
 
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use crate::gfs::GfsError;
@@ -38,6 +39,11 @@ impl Error {
         move |source| Self::Io { action: action.into(), source }
     }
 
+    /// Like [`Self::io`], for an action on a file or directory.
+    pub(crate) fn at_path(action: &str, path: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
+        Self::io(format!("{action} {}", path.display()))
+    }
+
     pub(crate) fn json(what: impl Into<String>) -> impl FnOnce(serde_json::Error) -> Self {
         move |source| Self::Json { what: what.into(), source }
     }
@@ -60,6 +66,10 @@ impl Error {
         let Self::Kubernetes(error) = self else { return None };
         if let kube::Error::Api(status) = &**error { Some(status.code) } else { None }
     }
+}
+
+pub(crate) async fn within<T>(limit: Duration, what: &str, work: impl Future<Output = T>) -> Result<T> {
+    tokio::time::timeout(limit, work).await.map_err(|_| Error::TimedOut { what: what.to_owned(), limit })
 }
 
 fn describe(error: &kube::Error) -> String {

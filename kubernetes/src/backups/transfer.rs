@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_stream::wrappers::TcpListenerStream;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, within};
 
 /// Stands for the last backup of `gfs-keep-backups`, whose names sort by date.
 const NEWEST: &str = "newest";
@@ -60,7 +60,7 @@ pub(crate) async fn offer(OfferArgs { directory, port }: OfferArgs) -> Result<()
 async fn serve(listener: TcpListener, directory: &Path) {
     let answer = async |socket: std::io::Result<TcpStream>| {
         let sent = async { send(socket.map_err(Error::io("accept a connection"))?, directory).await };
-        if let Err(error) = within(TRANSFER_TIME_MAX, "sending the backup", sent).await {
+        if let Err(error) = within(TRANSFER_TIME_MAX, "sending the backup", sent).await.flatten() {
             tracing::warn!(%error, "can't send a backup");
         }
     };
@@ -93,7 +93,7 @@ struct Backup {
 async fn open(directory: &Path, wanted: &str) -> Result<Backup> {
     let names = std::fs::read_dir(directory)
         .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect::<Result<Vec<_>, _>>())
-        .map_err(Error::io(format!("list {}", directory.display())))?;
+        .map_err(Error::at_path("list", &directory))?;
     let name = find_backup(names.iter().filter_map(|name| name.to_str()), wanted).ok_or_else(|| {
         let which = if wanted == NEWEST { "gfs-*.backup" } else { wanted };
         Error::unusable(
@@ -126,9 +126,8 @@ fn find_backup<'a>(names: impl Iterator<Item = &'a str>, wanted: &str) -> Option
 /// Writes the backup `wanted` from the pod at `address` to `destination`. Returns its name.
 pub(crate) async fn fetch(address: &str, wanted: &str, destination: &Path) -> Result<String> {
     let connected =
-        async { TcpStream::connect(address).await.map_err(Error::io(format!("connect to {address}"))) };
-    let mut socket =
-        BufReader::new(within(TIMEOUT, &format!("the connection to {address}"), connected).await?);
+        within(TIMEOUT, &format!("the connection to {address}"), TcpStream::connect(address)).await?;
+    let mut socket = BufReader::new(connected.map_err(Error::io(format!("connect to {address}")))?);
     socket.write_all(format!("{wanted}\n").as_bytes()).await.map_err(Error::io(format!("ask {address}")))?;
     let answer = serde_json::from_str(&read_line(&mut socket).await?);
     let (name, bytes) = match answer.map_err(Error::json(format!("the answer of {address}")))? {
@@ -140,21 +139,16 @@ pub(crate) async fn fetch(address: &str, wanted: &str, destination: &Path) -> Re
         let copied = tokio::io::copy_buf(&mut socket.take(bytes), &mut file).await?;
         if copied < bytes { Err(std::io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
     };
-    let copied = async { copy.await.map_err(Error::io(format!("copy {name} to {}", destination.display()))) };
-    within(TRANSFER_TIME_MAX, "fetching the backup", copied).await?;
+    let copied = within(TRANSFER_TIME_MAX, "fetching the backup", copy).await?;
+    copied.map_err(Error::at_path(&format!("copy {name} to"), destination))?;
     Ok(name)
 }
 
 async fn read_line(socket: impl AsyncBufRead + Unpin) -> Result<String> {
     let mut line = String::new();
-    let read =
-        async { socket.take(LINE_BYTES_MAX).read_line(&mut line).await.map_err(Error::io("read a line")) };
-    within(TIMEOUT, "waiting for a line from the peer", read).await?;
+    let read = async { socket.take(LINE_BYTES_MAX).read_line(&mut line).await };
+    within(TIMEOUT, "waiting for a line from the peer", read).await?.map_err(Error::io("read a line"))?;
     Ok(line.trim_end().to_owned())
-}
-
-async fn within<T>(limit: Duration, what: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
-    timeout(limit, work).await.unwrap_or_else(|_| Err(Error::TimedOut { what: what.to_owned(), limit }))
 }
 
 #[cfg(test)]

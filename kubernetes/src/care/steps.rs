@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::objects::{Group, IMAGES, MAINTENANCE, NODE, REMOVAL, Removal, UPGRADED};
 use super::plan::{Facts, Step};
 use super::stop_checks;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, within};
 use crate::topic::Context;
 
 /// The client would repeat an eviction that the budget refuses for minutes, while the facts behind it grow old.
@@ -104,11 +104,7 @@ impl Site<'_> {
         let uid = self.group.pods.get(&ordinal).and_then(|pod| pod.uid.clone());
         let only_this = EvictParams { delete_options: Some(only(uid)), ..EvictParams::default() };
         let pods = self.context.api::<Pod>();
-        let answer = tokio::time::timeout(EVICTION_TIMEOUT, pods.evict(&name, &only_this)).await;
-        answer.map_err(|_| Error::TimedOut {
-            what: format!("the eviction of {name}"),
-            limit: EVICTION_TIMEOUT,
-        })??;
+        within(EVICTION_TIMEOUT, &format!("the eviction of {name}"), pods.evict(&name, &only_this)).await??;
         tracing::info!(pod = name, "evicted an outdated pod");
         Ok(())
     }

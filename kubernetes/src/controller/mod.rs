@@ -116,14 +116,14 @@ async fn log_in(context: &Context, disk: &Disk) -> Result<()> {
     // A token of an earlier CA would stay in the file beside the new one.
     let file = context.scratch.join("controller.token");
     let new = context.scratch.join("login.token");
-    tokio::fs::write(&new, "").await.map_err(Error::io(format!("write {}", new.display())))?;
+    tokio::fs::write(&new, "").await.map_err(Error::at_path("write", &new))?;
     let directory = disk.directory();
     context
         .gfs
         .with_token_file(&new)
         .run(&["login", "--data", &directory.to_string_lossy(), "--name", USER])
         .await?;
-    tokio::fs::rename(&new, &file).await.map_err(Error::io(format!("write {}", file.display())))
+    tokio::fs::rename(&new, &file).await.map_err(Error::at_path("write", &file))
 }
 
 /// Never returns.

@@ -6,7 +6,7 @@ use futures::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, within};
 use crate::release::Role;
 use crate::topic::{Context, Topic};
 
@@ -50,15 +50,11 @@ async fn repeat<T: Topic>(context: Context) {
 }
 
 async fn tick<T: Topic>(topic: &mut T, context: &Context) -> Result<()> {
-    let ended = timeout(T::TIME_MAX, AssertUnwindSafe(Box::pin(topic.tick(context))).catch_unwind()).await;
-    match ended {
-        Ok(Ok(result)) => result,
-        Ok(Err(_)) => {
-            *topic = T::default();
-            Err(Error::unusable("gfs-kube has a bug", format!("report it with the log of {}", context.pod)))
-        }
-        Err(_) => Err(Error::TimedOut { what: format!("a tick of {}", T::NAME), limit: T::TIME_MAX }),
-    }
+    let work = AssertUnwindSafe(Box::pin(topic.tick(context))).catch_unwind();
+    within(T::TIME_MAX, &format!("a tick of {}", T::NAME), work).await?.unwrap_or_else(|_panic| {
+        *topic = T::default();
+        Err(Error::unusable("gfs-kube has a bug", format!("report it with the log of {}", context.pod)))
+    })
 }
 
 #[cfg(test)]

@@ -59,11 +59,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
     let directories = &args.directories;
     let _lock = serving::lock(&directories.run_directory.join("driver.lock"))?;
     let copied = program::copy_if_different(&args.program, &directories.program());
-    copied.map_err(Error::io(format!(
-        "copy {} to {}",
-        args.program.display(),
-        directories.program().display()
-    )))?;
+    copied.map_err(Error::at_path(&format!("copy {} to", args.program.display()), &directories.program()))?;
 
     let volumes = Arc::new(Volumes::new(directories.clone()));
     let evictions =
@@ -90,7 +86,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
         () = Box::pin(keep_repairing(&volumes, evictions)) => Ok(()),
     };
     for socket in [directories.registration_socket(), directories.driver_socket()] {
-        std::fs::remove_file(&socket).map_err(Error::io(format!("remove {}", socket.display())))?;
+        std::fs::remove_file(&socket).map_err(Error::at_path("remove", &socket))?;
     }
     result
 }

@@ -157,15 +157,13 @@ async fn make_first_master<T>(disk: &Disk, make: impl AsyncFnOnce(&Path) -> Resu
     }
     std::fs::rename(&unfinished, &directory)
         .and_then(|()| std::fs::File::open(directory.join(".."))?.sync_all())
-        .map_err(Error::io(format!("make {}", directory.display())))?;
+        .map_err(Error::at_path("make", &directory))?;
     Ok(made)
 }
 
 fn remove_directory(directory: &Path) -> Result<()> {
     match std::fs::remove_dir_all(directory) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(Error::io(format!("remove {}", directory.display()))(error))
-        }
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(Error::at_path("remove", directory)(error)),
         Ok(()) | Err(_) => Ok(()),
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use crate::disk::{Content, Disk};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, within};
 use crate::release::{Release, Role};
 
 /// The kubelet shows this file in the pod's status.
@@ -65,8 +65,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
             Args::Token { file } => wait_for_token(file).await,
         }
     };
-    let late = Error::TimedOut { what: "the pod's preparation (see its log)".to_owned(), limit: TIMEOUT };
-    timeout(TIMEOUT, Box::pin(work)).await.unwrap_or(Err(late))
+    within(TIMEOUT, "the pod's preparation (see its log)", Box::pin(work)).await?
 }
 
 async fn prepare_master(server: &Server, new_cluster: &first_master::NewCluster) -> Result<()> {
@@ -88,13 +87,13 @@ async fn report(disk: &Disk) -> Result<()> {
     tracing::info!(disk = word, "starting the server");
     tokio::fs::write(TERMINATION_MESSAGE, word)
         .await
-        .map_err(Error::io(format!("write {TERMINATION_MESSAGE}")))
+        .map_err(Error::at_path("write", TERMINATION_MESSAGE.as_ref()))
 }
 
 /// The Secret is optional in the pod: for a required one, the kubelet would pause up to two minutes between its tries.
 async fn wait_for_token(file: &Path) -> Result<()> {
     tracing::info!(file = %file.display(), "waiting for a token, which the controller writes once a master leads");
-    while !tokio::fs::try_exists(file).await.map_err(Error::io(format!("read {}", file.display())))? {
+    while !tokio::fs::try_exists(file).await.map_err(Error::at_path("read", &file))? {
         sleep(TOKEN_POLL).await;
     }
     Ok(())

@@ -30,9 +30,7 @@ impl Rack {
         match Box::pin(node).await {
             Ok(node) => {
                 let line = self.setting(&node.metadata);
-                tokio::fs::write(&self.settings, line)
-                    .await
-                    .map_err(Error::io(format!("write {}", self.settings.display())))
+                tokio::fs::write(&self.settings, line).await.map_err(Error::at_path("write", &self.settings))
             }
             // After a reboot of its node, a pod starts even without the API of Kubernetes.
             Err(error) if self.settings.exists() => {
