@@ -9,6 +9,7 @@ use kube::api::{ObjectMeta, PostParams};
 
 use crate::error::{Error, Result};
 use crate::release::Release;
+use crate::topic::Context;
 
 /// With this label, the token in the key `token` is kept up to date when CAs or masters change.
 pub(crate) const TOKEN_LABEL: &str = "gfs/token";
@@ -42,26 +43,20 @@ pub(crate) fn text<'a>(secret: &'a Secret, key: &str) -> Option<&'a str> {
 /// Creates a Secret, or replaces its data. Returns whether that was a change. Labels and annotations that others have
 /// added stay. A Secret of somebody else is never changed.
 pub(crate) async fn save(
-    client: &Client,
-    release: &Release,
+    context: &Context,
     name: &str,
     component: &str,
-    annotations: BTreeMap<String, String>,
     data: &[(&str, &str)],
 ) -> Result<bool> {
-    let secrets = release.api::<Secret>(client);
-    let old = secrets.get_opt(name).await?;
-    let empty = || Secret {
-        metadata: ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() },
-        ..Secret::default()
-    };
-    old.iter().try_for_each(|old| require_own(release, old))?;
-    let mut new = old.clone().unwrap_or_else(empty);
+    let (release, secrets) = (&context.release, context.api::<Secret>());
+    let old = read(&context.client, release, name).await?;
+    let mut new = old.clone().unwrap_or_default();
+    new.metadata.name = Some(name.to_owned());
     new.metadata.labels.get_or_insert_default().extend(release.labels(component));
     if component == VOLUME {
         new.metadata.labels.get_or_insert_default().insert(TOKEN_LABEL.to_owned(), "true".to_owned());
     }
-    new.metadata.annotations.get_or_insert_default().extend(annotations);
+
     protect_from_pruning(&mut new);
     let entries = data.iter().map(|(key, value)| ((*key).to_owned(), ByteString(value.as_bytes().to_vec())));
     new.data = (!data.is_empty()).then(|| entries.collect());
@@ -76,21 +71,11 @@ pub(crate) async fn save(
 /// Fails if a Secret of this name belongs to somebody else.
 pub(crate) async fn read(client: &Client, release: &Release, name: &str) -> Result<Option<Secret>> {
     let secret = release.api::<Secret>(client).get_opt(name).await?;
-    secret.iter().try_for_each(|secret| require_own(release, secret))?;
-    Ok(secret)
-}
-
-fn require_own(release: &Release, secret: &Secret) -> Result<()> {
-    if release.owns(&secret.metadata) {
-        return Ok(());
+    if secret.as_ref().is_some_and(|secret| !release.owns(&secret.metadata)) {
+        let problem = format!("the Secret {name} lacks the labels of this release");
+        return Err(Error::unusable(problem, "recreate it under another name, because gfs needs this name"));
     }
-    Err(Error::unusable(
-        format!(
-            "the Secret {} lacks the labels of this release",
-            secret.metadata.name.as_deref().unwrap_or_default()
-        ),
-        "recreate it under another name, because gfs needs this name",
-    ))
+    Ok(secret)
 }
 
 #[cfg(test)]

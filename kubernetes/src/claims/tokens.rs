@@ -37,8 +37,7 @@ pub(super) async fn give(context: &Context, name: &Name) -> Result<()> {
     let data = name.finished().data();
     let words = ["user", "add", name.as_str(), "--host", "--root", "--directory", &data, "--replace"];
     let added: NewUser = context.gfs.one(&words).await?;
-    let (client, release, data) = (&context.client, &context.release, [("token", added.token.as_str())]);
-    Box::pin(secrets::save(client, release, name.as_str(), secrets::VOLUME, BTreeMap::new(), &data)).await?;
+    Box::pin(secrets::save(context, name.as_str(), secrets::VOLUME, &[("token", &added.token)])).await?;
     Ok(())
 }
 

@@ -60,7 +60,7 @@ impl Invitations {
         };
         let data: Vec<_> = invitation.iter().map(|text| ("invitation", text.as_str())).collect();
         let name = release.object(&format!("{}-invitation", role.name()));
-        secrets::save(client, release, &name, role.name(), BTreeMap::new(), &data).await?;
+        secrets::save(context, &name, role.name(), &data).await?;
         for pod in &waiting {
             tracing::info!(pod = pod.name_any(), "invited a server");
             pods::nudge(&context.api(), &pod.name_any()).await?;

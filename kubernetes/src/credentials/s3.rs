@@ -50,12 +50,9 @@ fn directories(root: &str, buckets: &str) -> Vec<String> {
 async fn keep_key(context: &Context, root: &str, url: &str) -> Result<()> {
     let Context { client, release, gfs, .. } = context;
     let name = release.object("s3");
-    let saved = secrets::read(client, release, &name).await?.and_then(|saved| {
-        Some(NewKey {
-            key: secrets::text(&saved, KEY)?.to_owned(),
-            secret: secrets::text(&saved, SECRET)?.to_owned(),
-        })
-    });
+    let saved = secrets::read(client, release, &name).await?;
+    let text = |key| Some(secrets::text(saved.as_ref()?, key)?.to_owned());
+    let saved = text(KEY).zip(text(SECRET)).map(|(key, secret)| NewKey { key, secret });
     let listed = gfs.all::<ListedKey>(&["key", "list"]).await?;
     let works = |saved: &NewKey| {
         listed.iter().any(|one| one.key == saved.key && one.rights.iter().any(|right| right.path == root))
@@ -72,7 +69,7 @@ async fn keep_key(context: &Context, root: &str, url: &str) -> Result<()> {
     };
     let data =
         [(KEY, key.as_str()), (SECRET, &secret), ("AWS_ENDPOINT_URL", url), ("AWS_REGION", "us-east-1")];
-    if secrets::save(client, release, &name, "gateway", BTreeMap::new(), &data).await? {
+    if secrets::save(context, &name, "gateway", &data).await? {
         tracing::info!(secret = name, key, "saved a key for S3");
     }
     Ok(())

@@ -67,7 +67,7 @@ impl Tokens {
         if !exists || self.has_saved_cluster_with.as_deref() != Some(authority) {
             let id = context.gfs.one::<ClusterStatus>(&["cluster", "status"]).await?.cluster;
             let data = [("id", id.as_str()), ("ca.crt", authority)];
-            secrets::save(client, release, &name, "master", BTreeMap::new(), &data).await?;
+            secrets::save(context, &name, "master", &data).await?;
             self.has_saved_cluster_with = Some(authority.to_owned());
         }
         Ok(())
@@ -96,7 +96,7 @@ impl Tokens {
         if account.kind == "monitor" {
             data.extend([("bearer", token.as_str()), ("ca.crt", authority)]);
         }
-        if secrets::save(client, release, &name, account.kind, BTreeMap::new(), &data).await? {
+        if secrets::save(context, &name, account.kind, &data).await? {
             tracing::info!(secret = name, "saved a token");
             if let Some(component) = account.mounted_by {
                 for pod in pods::list(client, release, component).await? {
