@@ -31,16 +31,119 @@ pub(super) type Content = Object<ContentSpec, ContentStatus>;
 /// An object of which only the name matters.
 pub(super) type Named = Object<IgnoredAny, IgnoredAny>;
 
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Metadata {
-    pub(super) name: String,
-    pub(super) namespace: String,
-    pub(super) uid: String,
-    pub(super) resource_version: String,
-    pub(super) annotations: BTreeMap<String, String>,
-    pub(super) finalizers: Vec<String>,
-    deletion_timestamp: Option<String>,
+/// Declares structs that read their fields from JSON in camel case.
+macro_rules! parts {
+    ($($part:item)+) => {$(
+        #[derive(Clone, Default, Debug, Deserialize)]
+        #[serde(default, rename_all = "camelCase")]
+        $part
+    )+};
+}
+
+parts! {
+    pub(super) struct Metadata {
+        pub(super) name: String,
+        pub(super) namespace: String,
+        pub(super) uid: String,
+        pub(super) resource_version: String,
+        pub(super) annotations: BTreeMap<String, String>,
+        pub(super) finalizers: Vec<String>,
+        deletion_timestamp: Option<String>,
+    }
+
+    pub(super) struct Storage {
+        pub(super) storage: String,
+    }
+
+    pub(super) struct Resources {
+        pub(super) requests: Storage,
+        pub(super) limits: Storage,
+    }
+
+    pub(super) struct ClaimSpec {
+        pub(super) access_modes: Vec<String>,
+        pub(super) resources: Resources,
+        pub(super) storage_class_name: String,
+        pub(super) volume_name: String,
+        pub(super) volume_mode: String,
+        pub(super) volume_attributes_class_name: String,
+        pub(super) selector: Option<IgnoredAny>,
+        pub(super) data_source: Option<DataSource>,
+        pub(super) data_source_ref: Option<DataSource>,
+    }
+
+    pub(super) struct DataSource {
+        /// The API server writes `null` for its core group.
+        pub(super) api_group: Option<String>,
+        pub(super) kind: String,
+        pub(super) name: String,
+        pub(super) namespace: Option<String>,
+    }
+
+    pub(super) struct ClaimStatus {
+        pub(super) phase: String,
+        pub(super) capacity: Storage,
+    }
+
+    pub(super) struct VolumeSpec {
+        pub(super) access_modes: Vec<String>,
+        pub(super) capacity: Storage,
+        pub(super) claim_ref: Link,
+        pub(super) csi: Csi,
+        pub(super) mount_options: Vec<String>,
+        pub(super) persistent_volume_reclaim_policy: String,
+        pub(super) storage_class_name: String,
+    }
+
+    pub(super) struct Csi {
+        pub(super) driver: String,
+        pub(super) volume_handle: String,
+        pub(super) volume_attributes: VolumeAttributes,
+        pub(super) node_stage_secret_ref: Link,
+    }
+
+    pub(super) struct VolumeAttributes {
+        pub(super) path: String,
+    }
+
+    pub(super) struct VolumeStatus {
+        pub(super) phase: String,
+    }
+
+    pub(super) struct Class {
+        pub(super) metadata: Metadata,
+        pub(super) provisioner: String,
+        pub(super) parameters: BTreeMap<String, String>,
+        pub(super) mount_options: Vec<String>,
+        pub(super) reclaim_policy: String,
+    }
+
+    pub(super) struct SnapshotStatus {
+        pub(super) bound_volume_snapshot_content_name: String,
+    }
+
+    pub(super) struct ContentSpec {
+        pub(super) driver: String,
+        pub(super) deletion_policy: String,
+        pub(super) source: ContentSource,
+        pub(super) volume_snapshot_ref: Link,
+    }
+
+    /// One of the two is set: the volume to copy, or a copy that exists.
+    pub(super) struct ContentSource {
+        pub(super) volume_handle: Option<String>,
+        pub(super) snapshot_handle: Option<String>,
+    }
+
+    pub(super) struct ContentStatus {
+        pub(super) ready_to_use: bool,
+        pub(super) restore_size: u64,
+        pub(super) error: Option<ContentError>,
+    }
+
+    pub(super) struct ContentError {
+        pub(super) message: String,
+    }
 }
 
 impl Metadata {
@@ -84,54 +187,10 @@ impl Link {
     }
 }
 
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default)]
-pub(super) struct Storage {
-    pub(super) storage: String,
-}
-
 impl Storage {
     pub(super) fn bytes(&self) -> Option<u64> {
         quantity::parse(&self.storage)
     }
-}
-
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default)]
-pub(super) struct Resources {
-    pub(super) requests: Storage,
-    pub(super) limits: Storage,
-}
-
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct ClaimSpec {
-    pub(super) access_modes: Vec<String>,
-    pub(super) resources: Resources,
-    pub(super) storage_class_name: String,
-    pub(super) volume_name: String,
-    pub(super) volume_mode: String,
-    pub(super) volume_attributes_class_name: String,
-    pub(super) selector: Option<IgnoredAny>,
-    pub(super) data_source: Option<DataSource>,
-    pub(super) data_source_ref: Option<DataSource>,
-}
-
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct DataSource {
-    /// The API server writes `null` for its core group.
-    pub(super) api_group: Option<String>,
-    pub(super) kind: String,
-    pub(super) name: String,
-    pub(super) namespace: Option<String>,
-}
-
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default)]
-pub(super) struct ClaimStatus {
-    pub(super) phase: String,
-    pub(super) capacity: Storage,
 }
 
 impl Claim {
@@ -155,90 +214,10 @@ impl Claim {
     }
 }
 
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct VolumeSpec {
-    pub(super) access_modes: Vec<String>,
-    pub(super) capacity: Storage,
-    pub(super) claim_ref: Link,
-    pub(super) csi: Csi,
-    pub(super) mount_options: Vec<String>,
-    pub(super) persistent_volume_reclaim_policy: String,
-    pub(super) storage_class_name: String,
-}
-
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Csi {
-    pub(super) driver: String,
-    pub(super) volume_handle: String,
-    pub(super) volume_attributes: VolumeAttributes,
-    pub(super) node_stage_secret_ref: Link,
-}
-
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default)]
-pub(super) struct VolumeAttributes {
-    pub(super) path: String,
-}
-
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default)]
-pub(super) struct VolumeStatus {
-    pub(super) phase: String,
-}
-
 impl Volume {
     pub(super) fn reference(&self) -> ObjectReference {
         self.metadata.link().reference("v1", "PersistentVolume")
     }
-}
-
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Class {
-    pub(super) metadata: Metadata,
-    pub(super) provisioner: String,
-    pub(super) parameters: BTreeMap<String, String>,
-    pub(super) mount_options: Vec<String>,
-    pub(super) reclaim_policy: String,
-}
-
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct SnapshotStatus {
-    pub(super) bound_volume_snapshot_content_name: String,
-}
-
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct ContentSpec {
-    pub(super) driver: String,
-    pub(super) deletion_policy: String,
-    pub(super) source: ContentSource,
-    pub(super) volume_snapshot_ref: Link,
-}
-
-/// One of the two is set: the volume to copy, or a copy that exists.
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct ContentSource {
-    pub(super) volume_handle: Option<String>,
-    pub(super) snapshot_handle: Option<String>,
-}
-
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct ContentStatus {
-    pub(super) ready_to_use: bool,
-    pub(super) restore_size: u64,
-    pub(super) error: Option<ContentError>,
-}
-
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(default)]
-pub(super) struct ContentError {
-    pub(super) message: String,
 }
 
 impl Content {
