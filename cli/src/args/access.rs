@@ -67,7 +67,7 @@ pub(crate) enum User {
     /// Accept the token and S3 keys of a disabled user again
     Enable(UserName),
     /// Remove a user: its token is refused from its next call on
-    Remove(UserRemove),
+    Remove(UserName),
 }
 
 const USER_ADD_HELP: &str = "\
@@ -157,14 +157,6 @@ pub(crate) struct UserRenew {
 
 #[derive(Args, Debug)]
 pub(crate) struct UserName {
-    /// The user, as `gfs user list` shows it
-    pub(crate) name: String,
-    #[command(flatten)]
-    pub(crate) settings: ClientSettings,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct UserRemove {
     /// The user, as `gfs user list` shows it
     pub(crate) name: String,
     #[command(flatten)]

@@ -44,7 +44,7 @@ pub(crate) enum Webhook {
     /// Allow an address to which buckets can send their events
     Add(WebhookAdd),
     /// List the webhooks with their buckets, waiting events and last errors
-    List(WebhookList),
+    List(Plain),
     /// Drop the one event that a receiver refuses, so that the later ones are sent
     Skip(WebhookSkip),
     /// Remove a webhook
@@ -78,12 +78,6 @@ pub(crate) struct WebhookAdd {
     /// Replace a webhook of this name. Its waiting events go to the new address
     #[arg(long)]
     pub(crate) replace: bool,
-    #[command(flatten)]
-    pub(crate) settings: ClientSettings,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct WebhookList {
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::ClientSettings;
+use super::{ClientSettings, Plain};
 use crate::values::expiry::KeyExpiry;
 
 const KEY_CREATE_HELP: &str = "\
@@ -24,7 +24,7 @@ pub(crate) enum Key {
     /// Make a key, and show its secret this one time
     Create(KeyCreate),
     /// List the keys and their rights
-    List(KeyList),
+    List(Plain),
     /// Give a key other rights, another policy or another secret
     Change(KeyChange),
     /// Change when a key expires
@@ -119,12 +119,6 @@ pub(crate) struct KeyRenew {
     /// When the key expires: a time such as 90d, a date in UTC, with-user, or never
     #[arg(long, value_name = "WHEN", value_parser = KeyExpiry::parse)]
     pub(crate) expires: KeyExpiry,
-    #[command(flatten)]
-    pub(crate) settings: ClientSettings,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct KeyList {
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

@@ -40,7 +40,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub(crate) use access::{
     Access, AccessPrepare, AccessWho, Invite, InvitedRole, Login, Logout, Plain, Switch, Transport, User,
-    UserAdd, UserName, UserRemove, UserRenew,
+    UserAdd, UserName, UserRenew,
 };
 pub(crate) use access_file::{AccessApply, AccessExport};
 pub(crate) use attributes::{Chmod, Chown, NewLength, Set, Tag, Touch, Truncate};
@@ -57,10 +57,10 @@ pub(crate) use cluster::masters::{
 pub(crate) use cluster::status_and_set::{Cluster, ClusterCompare, ClusterSet, ClusterStatus};
 pub(crate) use common_flags::{ClientSettings, LogFormat, ReadFrom, TopSettings, parse_log_format};
 pub(crate) use diagnose::{Bundle, Calls, DebugCommand, Explain, Log};
-pub(crate) use events::{Watch, Webhook, WebhookAdd, WebhookList, WebhookRemove, WebhookSkip};
+pub(crate) use events::{Watch, Webhook, WebhookAdd, WebhookRemove, WebhookSkip};
 pub(crate) use foreign_syntax::normalize_arguments;
 pub(crate) use hadoop::{Hadoop, HadoopConfig};
-pub(crate) use keys::{Key, KeyChange, KeyCreate, KeyList, KeyRemove, KeyRenew, KeyRights, KeySecret};
+pub(crate) use keys::{Key, KeyChange, KeyCreate, KeyRemove, KeyRenew, KeyRights, KeySecret};
 pub(crate) use layers::Layer;
 pub(crate) use listing::{Du, EntryType, Find, Ls, Stat};
 pub(crate) use locks::{Lock, Locks};
@@ -72,7 +72,7 @@ pub(crate) use serve::mount::Mount;
 pub(crate) use serve::single::{EmptyDrives, Health, Single};
 pub(crate) use serve::web_ui::WebUi;
 pub(crate) use share_links::{Share, ShareList, ShareRevoke};
-pub(crate) use standby::{Standby, StandbyPromote, StandbyRun, StandbyStatus};
+pub(crate) use standby::{Standby, StandbyPromote, StandbyRun};
 pub(crate) use sync::{FilterFlag, FilterFlags, SyncTrees};
 pub(crate) use traces::{Slow, Stats};
 pub(crate) use transfer::{Append, Cat, Durability, Get, Put, Split, Transfer};

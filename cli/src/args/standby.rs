@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 
-use super::ClientSettings;
 use super::sync::parse_bandwidth;
+use super::{ClientSettings, Plain};
 use crate::values::units::parse_duration;
 
 pub(super) const STANDBY_HELP: &str = "\
@@ -18,7 +18,7 @@ pub(crate) enum Standby {
     /// Copy directories to the standby, again and again
     Run(Box<StandbyRun>),
     /// Show how old the standby's last complete copy is; exit with 1 if the next one is overdue
-    Status(StandbyStatus),
+    Status(Plain),
     /// Make the standby the primary, with its last complete copy
     Promote(StandbyPromote),
 }
@@ -88,12 +88,6 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
     Some(parse_duration(text)?)
         .filter(|time| allowed.contains(time))
         .ok_or_else(|| "write a time from 1s to 366d".to_owned())
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct StandbyStatus {
-    #[command(flatten)]
-    pub(crate) settings: ClientSettings,
 }
 
 const PROMOTE_HELP: &str = "\

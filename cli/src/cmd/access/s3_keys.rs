@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::args::{
-    self, KeyChange, KeyCreate, KeyList, KeyRemove, KeyRenew, KeyRights, KeySecret, TopSettings,
+    self, KeyChange, KeyCreate, KeyRemove, KeyRenew, KeyRights, KeySecret, Plain, TopSettings,
 };
 use crate::cmd::access::policy_file::{read_policy, read_secret};
 use crate::cmd::access::user_and_invite::explain_missing_user;
@@ -138,7 +138,7 @@ async fn change(session: &Session, args: &KeyChange) -> Result<()> {
     session.print(&as_json(&full), || escape_controls(&as_line(&full)))
 }
 
-async fn list(session: &Session, _: &KeyList) -> Result<()> {
+async fn list(session: &Session, _: &Plain) -> Result<()> {
     let mut keys = keys::list_full(&session.fs);
     while let Some(key) = keys.try_next().await? {
         if session.json {

@@ -9,7 +9,7 @@ use gfs_output::NewUser;
 use gfs_proto::text::escape_controls;
 use serde::Serialize;
 
-use crate::args::{self, Invite, InvitedRole, Plain, TopSettings, UserAdd, UserName, UserRemove, UserRenew};
+use crate::args::{self, Invite, InvitedRole, Plain, TopSettings, UserAdd, UserName, UserRenew};
 use crate::cmd::access::readable::{describe_readable, describe_shared_uid};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, failed_with, usage_error};
@@ -210,7 +210,7 @@ async fn enable(session: &Session, args: &UserName) -> Result<()> {
     })
 }
 
-pub(crate) async fn remove_user(fs: &Gfs, args: &UserRemove) -> Result<()> {
+pub(crate) async fn remove_user(fs: &Gfs, args: &UserName) -> Result<()> {
     // Remove the user's S3 keys, so that a later user with this name doesn't inherit them. Do that before removing
     // the user, who may be the caller. Callers that are not administrators fail at `find`, before any change.
     if find(fs, &args.name).await?.is_some() {
@@ -226,7 +226,7 @@ pub(super) fn explain_missing_user(error: Error) -> anyhow::Error {
     }
 }
 
-async fn remove(session: &Session, args: &UserRemove) -> Result<()> {
+async fn remove(session: &Session, args: &UserName) -> Result<()> {
     remove_user(&session.fs, args).await?;
     session.print(&AccessResult::UserRemoved { user: &args.name, removed: true }, || {
         format!("{} is removed, and its token and S3 keys are revoked; its files stay", args.name)

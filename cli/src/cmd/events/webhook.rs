@@ -12,7 +12,7 @@ use gfs_proto::pb::EventQueue;
 use gfs_proto::text::{escape_controls, show_rough_duration};
 use serde::Serialize;
 
-use crate::args::{self, TopSettings, WebhookAdd, WebhookList, WebhookRemove, WebhookSkip};
+use crate::args::{self, Plain, TopSettings, WebhookAdd, WebhookRemove, WebhookSkip};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{EXISTS, NOT_FOUND, USAGE, error_with_advice, failed_with, usage_error};
 use crate::files::remote_path::normalize_path;
@@ -62,7 +62,7 @@ async fn add(session: &Session, args: &WebhookAdd) -> Result<()> {
     })
 }
 
-async fn list(session: &Session, _: &WebhookList) -> Result<()> {
+async fn list(session: &Session, _: &Plain) -> Result<()> {
     let webhooks = webhooks::list(&session.fs).await?;
     let mut queues = WebhookQueues(session.fs.clone()).all().await?;
     queues.sort_by(|one, other| one.path.cmp(&other.path));

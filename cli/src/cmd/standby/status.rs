@@ -7,7 +7,7 @@ use gfs_proto::text::escape_controls;
 use serde::Serialize;
 
 use super::store::Store;
-use crate::args::StandbyStatus;
+use crate::args::Plain;
 use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice};
 use crate::values::date::{show_date_from_ms, to_unix_ms};
@@ -41,7 +41,7 @@ fn show_seconds(seconds: u64) -> String {
     show_duration(Duration::from_secs(if seconds < 600 { seconds } else { seconds - seconds % 60 }))
 }
 
-pub(super) async fn run(session: &Session, _: &StandbyStatus) -> Result<()> {
+pub(super) async fn run(session: &Session, _: &Plain) -> Result<()> {
     let store = Store(&session.fs);
     let (freshness, promotion) = (store.freshness().await?, store.promotion().await?);
     let generation = promotion.as_ref().map_or(0, |promotion| promotion.generation);
