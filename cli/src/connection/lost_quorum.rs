@@ -7,7 +7,7 @@ use gfs_proto::leader::Master;
 use gfs_proto::net::{self, Net};
 use gfs_proto::pb::{FindingChange, FindingChangesRequest};
 
-use super::quorum_advice::{TIMEOUT, ask_each_for_leader, lost_quorum_advice, nets_of};
+use super::quorum_advice::{TIMEOUT, ask_each_for_leader, lost_quorum_advice, nets_of, voters_in};
 use crate::config::CommandSettings;
 use crate::exit::{self, ErrorWithAdvice};
 
@@ -25,9 +25,7 @@ impl LostQuorum {
     pub(crate) async fn look(settings: &CommandSettings) -> Option<Self> {
         let nets = nets_of(settings);
         let mut answers = ask_each_for_leader(&nets, &settings.masters).await;
-        let members = answers.iter().find_map(|(_, reply)| reply.as_ref())?.members.iter();
-        let voters: Vec<String> =
-            members.filter(|member| member.voter).map(|member| member.address.clone()).collect();
+        let voters = voters_in(&answers)?;
         let is_new = |voter: &&String| !settings.masters.contains(voter);
         answers.extend(
             ask_each_for_leader(&nets, &voters.iter().filter(is_new).cloned().collect::<Vec<_>>()).await,
@@ -55,8 +53,7 @@ impl LostQuorum {
     }
 
     pub(crate) fn into_error(self) -> anyhow::Error {
-        let what = "the masters have no quorum".to_owned();
-        ErrorWithAdvice { what, step: self.step, code: exit::UNAVAILABLE }.into()
+        exit::error_with_advice(exit::UNAVAILABLE, "the masters have no quorum", self.step)
     }
 
     /// The history of health checks from the first master that gives it, and that master's address.

@@ -71,7 +71,7 @@ pub(crate) async fn wait_for_certificate(data: &Path, timeout: Duration) -> Resu
                 "an unsecured cluster needs no login (`gfs access prepare` begins to secure it); in a secured one, \
                  start this master"
             };
-            return Err(ErrorWithAdvice { what, step: step.to_owned(), code: exit::OTHER }.into());
+            return Err(exit::error_with_advice(exit::OTHER, what, step));
         }
         tokio::time::sleep(POLL).await;
     }

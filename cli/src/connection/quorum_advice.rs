@@ -63,27 +63,31 @@ pub(crate) async fn add_quorum_advice(settings: &CommandSettings, error: anyhow:
     if exit::code_of(&error) != exit::UNAVAILABLE {
         return error;
     }
-    match find_missing_masters(&settings.token_source(), &settings.masters).await {
-        Some(step) => {
-            ErrorWithAdvice { what: exit::message_of(&error), step, code: exit::UNAVAILABLE }.into()
-        }
-        None => error,
-    }
+    with_step(error, find_missing_masters(&settings.token_source(), &settings.masters).await)
+}
+
+fn with_step(error: anyhow::Error, step: Option<String>) -> anyhow::Error {
+    let Some(step) = step else { return error };
+    exit::error_with_advice(exit::UNAVAILABLE, exit::message_of(&error), step)
+}
+
+/// The addresses of the voters, as the first master that has answered knows them.
+pub(super) fn voters_in(answers: &[(String, Option<LeaderReply>)]) -> Option<Vec<String>> {
+    let reply = answers.iter().find_map(|(_, reply)| reply.as_ref())?;
+    Some(reply.members.iter().filter(|member| member.voter).map(|member| member.address.clone()).collect())
 }
 
 /// Says which masters to start; `None` if enough of them answer.
 pub(crate) async fn find_missing_masters(tokens: &TokenSource, masters: &[String]) -> Option<String> {
     let nets = nets_with_tokens(tokens, masters);
-    let known = ask_each_for_leader(&nets, masters).await;
-    let Some(reply) = known.iter().find_map(|(_, reply)| reply.as_ref()) else {
+    let Some(voters) = voters_in(&ask_each_for_leader(&nets, masters).await) else {
         let here = dev_cluster_hint(masters);
         let masters = masters.join(",");
         return Some(format!(
             "no master answers at {masters}: check the addresses, and start the masters{here}"
         ));
     };
-    let voters: Vec<String> =
-        reply.members.iter().filter(|member| member.voter).map(|member| member.address.clone()).collect();
+
     lost_quorum_advice(&ask_each_for_leader(&nets, &voters).await)
 }
 
@@ -177,24 +181,14 @@ pub(crate) async fn add_volume_advice(
     let Some(volume) = volume else { return error };
     let nets = nets_of(settings);
     let known = ask_each_of_cluster(&nets, &volume.masters, volume.cluster).await;
-    let step = match known.iter().find_map(|(_, reply)| reply.as_ref()) {
+    let step = match voters_in(&known) {
         None => Some(format!(
             "no master answers at {}: start them; if they are lost, `gfs restore` the volume's backup",
             volume.masters.join(",")
         )),
-        Some(reply) => {
-            let voters =
-                reply.members.iter().filter(|member| member.voter).map(|member| member.address.clone());
-            lost_quorum_advice(&ask_each_of_cluster(&nets, &voters.collect::<Vec<_>>(), volume.cluster).await)
-        }
+        Some(voters) => lost_quorum_advice(&ask_each_of_cluster(&nets, &voters, volume.cluster).await),
     };
-    match step {
-        Some(step) => {
-            let step = format!("volume {}: {step}", volume.path);
-            ErrorWithAdvice { what: exit::message_of(&error), step, code: exit::UNAVAILABLE }.into()
-        }
-        None => error,
-    }
+    with_step(error, step.map(|step| format!("volume {}: {step}", volume.path)))
 }
 
 /// Advice if too few masters answer to elect a leader; `None` if enough answer.

@@ -43,10 +43,12 @@ pub(crate) async fn login(top: &TopSettings, args: &Login) -> Result<()> {
         }
         None => {
             let text = secret_input::ask_without_echo("Paste your token").await?;
-            let token = Token::parse(&text).map_err(|error| ErrorWithAdvice {
-                what: error.to_string(),
-                step: "an administrator makes a token with `gfs user add NAME`".to_owned(),
-                code: exit::USAGE,
+            let token = Token::parse(&text).map_err(|error| {
+                exit::error_with_advice(
+                    exit::USAGE,
+                    error,
+                    "an administrator makes a token with `gfs user add NAME`",
+                )
             })?;
             NewLogin { token, has_replaced: false }
         }
@@ -112,7 +114,7 @@ async fn replace_administrator(fs: &Gfs, name: &str) -> Result<NewLogin> {
             );
             let step =
                 format!("choose another --name; `gfs user add {name} --replace` gives this user a new token");
-            return Err(ErrorWithAdvice { what, step, code: exit::EXISTS }.into());
+            return Err(exit::error_with_advice(exit::EXISTS, what, step));
         }
         Some(administrator) => administrator,
         None => User::new(name, UserKind::Admin, 0, 0),

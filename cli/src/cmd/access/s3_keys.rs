@@ -193,8 +193,11 @@ fn explain_missing_key(id: &str, error: Error) -> anyhow::Error {
     if !failed_with!(error, NotFound) {
         return error.into();
     }
-    let what = format!("there is no key {id:?}");
-    ErrorWithAdvice { what, step: "`gfs key list` shows all keys".to_owned(), code: exit::NOT_FOUND }.into()
+    exit::error_with_advice(
+        exit::NOT_FOUND,
+        format!("there is no key {id:?}"),
+        "`gfs key list` shows all keys",
+    )
 }
 
 fn as_line(full: &FullKey) -> String {

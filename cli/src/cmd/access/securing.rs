@@ -142,7 +142,7 @@ async fn refuse_to_lock_out_the_caller(session: &Session) -> Result<()> {
             "`gfs login` saves one; on the machine of a master, `gfs login --data DIR` makes one",
         ),
     };
-    Err(ErrorWithAdvice { what: what.to_owned(), step: step.to_owned(), code: exit::DENIED }.into())
+    Err(exit::error_with_advice(exit::DENIED, what, step))
 }
 
 async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
@@ -207,8 +207,7 @@ async fn confirm_servers(details: &ClusterDetails) -> Result<()> {
         return Ok(());
     }
     let step = "`gfs master remove` and `gfs server forget` remove servers; if all are yours, answer yes or add --yes";
-    Err(ErrorWithAdvice { what: "nothing was changed".to_owned(), step: step.to_owned(), code: exit::OTHER }
-        .into())
+    Err(exit::error_with_advice(exit::OTHER, "nothing was changed", step))
 }
 
 /// Prepares the cluster to be secured. The caller proves that it is the operator by creating a file in the master's data
@@ -348,9 +347,9 @@ fn status_as_text(status: &AccessStatus) -> String {
 async fn print_ca_certificates(session: &Session, _: &Plain) -> Result<()> {
     let identity = session.fs.identity().await?;
     if identity.authorities.is_empty() {
-        let what = "the cluster is unsecured, and has no certificate authority".to_owned();
-        let step = "`gfs access prepare --data DIR` on the machine of a master makes one".to_owned();
-        return Err(ErrorWithAdvice { what, step, code: exit::NOT_FOUND }.into());
+        let what = "the cluster is unsecured, and has no certificate authority";
+        let step = "`gfs access prepare --data DIR` on the machine of a master makes one";
+        return Err(exit::error_with_advice(exit::NOT_FOUND, what, step));
     }
     let pem = identity.authorities.iter().map(|der| as_pem(der)).collect::<Vec<_>>().join("\n");
     session.print(&Authority { pem: format!("{pem}\n") }, || pem)
