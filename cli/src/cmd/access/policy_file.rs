@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use gfs_proto::access::EncodedText;
 use serde_json::{Deserializer, Value};
 
+use crate::config::toml_file::decode_utf8_or_utf16;
 use crate::exit::usage_error;
 
 /// How much of a file is read. It is more than a policy may have, so that a larger one is refused.
@@ -20,7 +21,7 @@ pub(super) fn read_policy(path: &Path) -> Result<String> {
 
 /// The whole text without the spaces and line ends around it. The path `-` means the standard input.
 pub(super) fn read_secret(path: &Path) -> Result<String> {
-    read_with(path, |bytes| Some(decode_text(bytes)?.trim().to_owned()))
+    read_with(path, |bytes| Some(decode_utf8_or_utf16(bytes).ok()?.trim().to_owned()))
 }
 
 fn read_with(path: &Path, decode: fn(&[u8]) -> Option<String>) -> Result<String> {
@@ -37,15 +38,8 @@ fn read_with(path: &Path, decode: fn(&[u8]) -> Option<String>) -> Result<String>
 }
 
 /// Replaces no character, because a `Deny` would then miss its resource.
-fn decode_text(bytes: &[u8]) -> Option<String> {
-    match EncodedText::detect(bytes) {
-        EncodedText::Utf8(bytes) => std::str::from_utf8(bytes).ok().map(str::to_owned),
-        EncodedText::Utf16(units) => String::from_utf16(&units).ok(),
-    }
-}
-
 fn decode(bytes: &[u8]) -> Option<String> {
-    let text = decode_text(bytes)?;
+    let text = decode_utf8_or_utf16(bytes).ok()?;
     Some(policy_in_output_of_mc(&text).unwrap_or(&text).to_owned())
 }
 

@@ -141,11 +141,7 @@ async fn change(session: &Session, args: &KeyChange) -> Result<()> {
 async fn list(session: &Session, _: &Plain) -> Result<()> {
     let mut keys = keys::list_full(&session.fs);
     while let Some(key) = keys.try_next().await? {
-        if session.json {
-            session.print(&as_json(&key), String::new)?;
-        } else {
-            print_line(&escape_controls(&as_line(&key)))?;
-        }
+        session.print(&as_json(&key), || escape_controls(&as_line(&key)))?;
     }
     Ok(())
 }
@@ -229,7 +225,7 @@ struct KeyJson<'a> {
     manages: &'a [String],
     policy: Option<Value>,
     user: Option<&'a String>,
-    created_ms: Option<u64>,
+    created_ms: u64,
     expires_ms: Option<u64>,
     ends_with_user: bool,
 }
@@ -237,7 +233,7 @@ struct KeyJson<'a> {
 /// A key as JSON, without its secret.
 fn as_json(full: &FullKey) -> KeyJson<'_> {
     let key = &full.key;
-    let created = key.created.duration_since(UNIX_EPOCH).unwrap_or_default();
+
     let rights =
         key.grants.iter().map(|grant| Right { path: grant.path.clone(), write: grant.write }).collect();
     let user = key.user.as_ref().map(|user| &user.name);
@@ -247,7 +243,7 @@ fn as_json(full: &FullKey) -> KeyJson<'_> {
         manages: &full.managed,
         policy: policy_of(full),
         user,
-        created_ms: u64::try_from(created.as_millis()).ok(),
+        created_ms: to_unix_ms(key.created),
         expires_ms: full.expires.map(to_unix_ms),
         ends_with_user: full.ends_with_user,
     }

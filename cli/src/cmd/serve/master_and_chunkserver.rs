@@ -5,16 +5,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::Result;
-use gfs_proto::Environment;
-use gfs_proto::call_log;
 use gfs_proto::text::shell_quote;
+use gfs_proto::{Environment, call_log};
 use rustix::fs::Access;
 use tokio_util::sync::CancellationToken;
 
 use crate::exit::usage_error;
 use crate::listeners::listen_as_server;
 use crate::output::results::ClusterResult;
-use crate::output::{print_json, print_line};
+use crate::output::{print_json, print_line, print_value};
 use crate::process::logging::answer_operators;
 use crate::process::shared_directory::make_private_if_unused;
 use crate::process::stop_signal::StopSignal;
@@ -80,10 +79,9 @@ pub(crate) fn detach_disk(top: &args::TopSettings, flags: &args::DetachDisk) -> 
     let directory = local_path::resolve(&flags.directory)?;
     tokio::task::block_in_place(|| gfs_chunkserver::detach_directory(&directory))?;
     let directory = directory.display().to_string();
-    if flags.json || top.json {
-        return print_json(&ClusterResult::DiskDetached { directory: &directory });
-    }
-    print_line(&format!("{directory} is detached: add it to the --data of a chunkserver of its cluster"))
+    print_value(flags.json || top.json, &ClusterResult::DiskDetached { directory: &directory }, || {
+        format!("{directory} is detached: add it to the --data of a chunkserver of its cluster")
+    })
 }
 
 pub(crate) async fn watch_chunkserver(flags: &args::WatchChunkserver) -> Result<()> {

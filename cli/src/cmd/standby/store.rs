@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 use super::records::{self, Manifest, Promotion};
 use crate::cmd::transfer::resume::marker_name;
 use crate::exit::{IfFound, failed_with, with_advice};
+use crate::values::date::to_unix_ms;
 
 /// Longer than the lock of a killed run lasts.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(45);
@@ -116,11 +117,11 @@ impl Store<'_> {
     pub(super) async fn copy(&self, name: &str) -> Result<Option<CompleteCopy>> {
         let directory = self.0.attributes(path_in_store(&format!("copies/{name}"))).await.if_found()?;
         let found = directory.zip(self.read(&format!("copies/{name}/manifest.json")).await?);
-        let completed_ms = |directory: Attributes| crate::values::date::to_unix_ms(directory.created);
+
         Ok(found.map(|(directory, manifest)| CompleteCopy {
             name: name.to_owned(),
             manifest,
-            completed_ms: completed_ms(directory),
+            completed_ms: to_unix_ms(directory.created),
         }))
     }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use gfs_proto::pb;
-use gfs_proto::text::shell_quote;
+use gfs_proto::text::{count_of, shell_quote};
 use serde::{Deserialize, Serialize};
 
 use self::child_processes::ServerProcesses;
@@ -239,9 +239,9 @@ fn print_instructions(
     }
     print_line(&format!(
         "A cluster of {}, {} and {} is up in {}. To use it, run in another terminal:",
-        count_with_noun(plan.masters, "master"),
-        count_with_noun(plan.shadows, "shadow"),
-        count_with_noun(plan.chunkservers, "chunkserver"),
+        count_of(plan.masters.into(), "master"),
+        count_of(plan.shadows.into(), "shadow"),
+        count_of(plan.chunkservers.into(), "chunkserver"),
         flags.dir.display()
     ))?;
     print_line(&format!(
@@ -292,11 +292,6 @@ fn path_assignment_if_needed() -> String {
         }
         _ => String::new(),
     }
-}
-
-fn count_with_noun(count: u16, what: &str) -> String {
-    let ending = if count == 1 { "" } else { "s" };
-    format!("{count} {what}{ending}")
 }
 
 fn remove_if_exists(path: &Path) -> Result<()> {

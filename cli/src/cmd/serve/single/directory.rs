@@ -49,15 +49,9 @@ pub(super) struct DataDirectory {
 }
 
 /// Another process has locked this directory.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("another `gfs single` uses {}: stop it, or choose another --data", .0.display())]
 pub(super) struct InUse(PathBuf);
-
-impl fmt::Display for InUse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "another `gfs single` uses {}: stop it, or choose another --data", self.0.display())
-    }
-}
-impl std::error::Error for InUse {}
 
 pub(super) fn link_of_image() -> Option<PathBuf> {
     std::env::var_os(LINK_VARIABLE).filter(|link| !link.is_empty()).map(PathBuf::from)
