@@ -70,8 +70,8 @@ impl Setting {
             "max-entries" => parse_value(value, "none", |value| parse_positive_number(value, "entries"))
                 .map(Self::MaxEntries),
             "expire" => parse_value(value, "off", parse_days).map(Self::Expire),
-            "public" => parse_value(value, "off", parse_read).map(|read| Self::Public(read.is_some())),
-            "private" => parse_value(value, "off", parse_on).map(|on| Self::Private(on.is_some())),
+            "public" => parse_word_or_off(value, "read").map(Self::Public),
+            "private" => parse_word_or_off(value, "on").map(Self::Private),
             "versions" => parse_versioning(value).map(Self::Versions),
             "lock" if value.trim().eq_ignore_ascii_case("on") => Ok(Self::Lock),
             "lock" => Err(format!(
@@ -137,14 +137,12 @@ fn parse_versioning(value: &str) -> Result<Versioning, String> {
     found.ok_or_else(|| format!("{value:?} is not valid: write on, suspended or off"))
 }
 
-fn parse_read(value: &str) -> Result<(), String> {
-    let is_read = value.trim().eq_ignore_ascii_case("read");
-    is_read.then_some(()).ok_or_else(|| format!("{value:?} is not valid: write read"))
-}
-
-fn parse_on(value: &str) -> Result<(), String> {
-    let is_on = value.trim().eq_ignore_ascii_case("on");
-    is_on.then_some(()).ok_or_else(|| format!("{value:?} is not valid: write on"))
+/// Returns true for `word`, and false for `off`.
+fn parse_word_or_off(value: &str, word: &str) -> Result<bool, String> {
+    let is = |word| value.trim().eq_ignore_ascii_case(word);
+    (is(word) || is("off"))
+        .then(|| is(word))
+        .ok_or_else(|| format!("{value:?} is not valid: write {word}, or off"))
 }
 
 fn require_above_zero(limit: u64) -> Result<u64, String> {

@@ -29,22 +29,19 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
     if args.recursive && args.changes.is_empty() {
         return Err(usage_error("-R needs something to change, such as replication=2"));
     }
-    if args.recursive && args.changes.iter().any(|setting| setting.is_limit()) {
-        return Err(usage_error("a limit already covers everything below the directory: leave out -R"));
-    }
-    if args.recursive && args.changes.iter().any(|setting| setting.is_of_bucket()) {
-        return Err(usage_error("expire and public already cover the whole bucket: leave out -R"));
-    }
-    if args.recursive && args.changes.iter().any(|setting| setting.is_of_versions()) {
-        return Err(usage_error(
-            "versions and a lock already cover everything below the directory: leave out -R",
-        ));
-    }
-    if args.recursive && args.changes.iter().any(|setting| setting.is_of_coding()) {
-        return Err(usage_error("a code already covers the files below the directory: leave out -R"));
-    }
-    if args.recursive && args.changes.iter().any(|setting| matches!(setting, Setting::Private(_))) {
-        return Err(usage_error("a private directory already hides everything below it: leave out -R"));
+    let has = |is: fn(Setting) -> bool| args.changes.iter().copied().any(is);
+    let needs_no_recursion = [
+        (has(Setting::is_limit), "a limit already covers everything below the directory"),
+        (has(Setting::is_of_bucket), "expire and public already cover the whole bucket"),
+        (has(Setting::is_of_versions), "versions and a lock already cover everything below the directory"),
+        (has(Setting::is_of_coding), "a code already covers the files below the directory"),
+        (
+            has(|it| matches!(it, Setting::Private(_))),
+            "a private directory already hides everything below it",
+        ),
+    ];
+    if let Some((_, reason)) = needs_no_recursion.iter().find(|(is_given, _)| args.recursive && *is_given) {
+        return Err(usage_error(format!("{reason}: leave out -R")));
     }
     let purpose = if args.changes.is_empty() { PathUse::Look } else { PathUse::Change };
     let paths = expand_patterns(fs, std::slice::from_ref(&args.path), purpose).await?;
@@ -62,7 +59,7 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
             return session.print(&value, || bucket.add_to_text(text, &usage));
         }
         let top = fs.attributes(path).await?;
-        if !top.is_directory() && args.changes.iter().any(|setting| setting.is_limit()) {
+        if !top.is_directory() && has(Setting::is_limit) {
             return Err(usage_error(format!("{path} is not a directory: only directories have limits")));
         }
         if change_privacy(fs, path, &args.changes).await? == Some(true) && !session.json {
@@ -84,9 +81,7 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
         }
         if !args.recursive {
             note_volumes_below(fs, &top).await;
-        } else if top.is_directory()
-            && args.changes.iter().any(|setting| matches!(setting, Setting::Replication(_)))
-        {
+        } else if top.is_directory() && has(|it| matches!(it, Setting::Replication(_))) {
             kept_data::set_replication(session, path).await?;
         }
         Ok(())

@@ -74,19 +74,16 @@ impl Upkeep {
 
     /// Runs until it is dropped.
     pub(super) async fn run(mut self) {
+        let log_failure = |done: Result<()>, text: &str| {
+            if let Err(error) = done {
+                tracing::debug!(error = message_of(&error), "{text}");
+            }
+        };
         loop {
-            if let Err(error) = self.forget_replaced_servers().await {
-                tracing::debug!(error = message_of(&error), "can't list the chunkservers");
-            }
-            if let Err(error) = self.revoke_lost_keys().await {
-                tracing::debug!(error = message_of(&error), "can't revoke a lost key");
-            }
-            if let Err(error) = self.look_after_masters().await {
-                tracing::debug!(error = message_of(&error), "can't look after the masters");
-            }
-            if let Err(error) = self.follow_replication().await {
-                tracing::debug!(error = message_of(&error), "can't check the erasure code");
-            }
+            log_failure(self.forget_replaced_servers().await, "can't list the chunkservers");
+            log_failure(self.revoke_lost_keys().await, "can't revoke a lost key");
+            log_failure(self.look_after_masters().await, "can't look after the masters");
+            log_failure(self.follow_replication().await, "can't check the erasure code");
             self.move_link_off_failed_drives().await;
             tokio::time::sleep(PERIOD).await;
         }

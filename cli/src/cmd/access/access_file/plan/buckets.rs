@@ -163,24 +163,14 @@ impl Planner<'_> {
         if is_policy_new && !policy.is_empty() {
             self.check_policy(pair, &policy, ownership);
         }
-        let block = left_out.choose(&wanted.block, &present.block);
-        let cors = left_out.choose(&wanted.cors, &present.cors);
-        let tags = left_out.choose(&wanted.tags, &present.tags);
-        let is_encrypted = left_out.choose(&wanted.is_encrypted, &present.is_encrypted);
+        let encryption = left_out.changed(&wanted.is_encrypted, &present.is_encrypted);
         let changed = [
             ("policy", is_policy_new.then_some(Setting::Policy(policy))),
-            (
-                "public-access-block",
-                (block != present.block.unwrap_or_default()).then_some(Setting::Block(block)),
-            ),
-            ("cors", (cors != present.cors.clone().unwrap_or_default()).then_some(Setting::Cors(cors))),
+            ("public-access-block", left_out.changed(&wanted.block, &present.block).map(Setting::Block)),
+            ("cors", left_out.changed(&wanted.cors, &present.cors).map(Setting::Cors)),
             ("lifecycle", self.changed_lifecycle(pair)),
-            ("tags", (tags != present.tags.clone().unwrap_or_default()).then_some(Setting::Tags(tags))),
-            (
-                "encryption",
-                (is_encrypted != present.is_encrypted.unwrap_or_default())
-                    .then_some(Setting::Encryption(is_encrypted)),
-            ),
+            ("tags", left_out.changed(&wanted.tags, &present.tags).map(Setting::Tags)),
+            ("encryption", encryption.map(Setting::Encryption)),
         ];
         names.extend(changed.iter().filter(|(_, setting)| setting.is_some()).map(|(name, _)| *name));
         changed.into_iter().filter_map(|(_, setting)| setting).collect()
@@ -289,8 +279,7 @@ impl Planner<'_> {
         ]));
         macro_rules! compare {
             ($($name:literal: $field:ident => $setter:ident,)+) => {$(
-                let value = left_out.choose(&wanted.$field, &present.$field);
-                if value != present.$field.flatten() {
+                if let Some(value) = left_out.changed(&wanted.$field, &present.$field) {
                     storage.changes = storage.changes.$setter(value);
                     names.push($name);
                 }

@@ -152,6 +152,11 @@ impl LeftOut {
     fn choose<T: Clone + Default>(self, wanted: &Option<T>, present: &Option<T>) -> T {
         wanted.as_ref().or(present.as_ref().filter(|_| self == Self::Keep)).cloned().unwrap_or_default()
     }
+
+    /// The value that a setting gets, unless it has that already.
+    fn changed<T: Clone + Default + PartialEq>(self, wanted: &Option<T>, present: &Option<T>) -> Option<T> {
+        Some(self.choose(wanted, present)).filter(|new| *new != present.clone().unwrap_or_default())
+    }
 }
 
 impl Planner<'_> {
