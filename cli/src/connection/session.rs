@@ -74,10 +74,7 @@ impl Session {
         args: &Args,
     ) -> Result<()> {
         let outcome = command(&self, args).await;
-        self.close_after(outcome).await
-    }
 
-    async fn close_after(self, outcome: Result<()>) -> Result<()> {
         command_trace::end(outcome.as_ref().err());
         let explained = async {
             match outcome {

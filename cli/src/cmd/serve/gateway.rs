@@ -21,7 +21,7 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Gateway) -> Result
 
 /// A gateway that has its ports, but does not answer yet.
 pub(super) struct BoundGateway {
-    config: gfs_gateway::Config,
+    pub(super) config: gfs_gateway::Config,
     listener: TcpListener,
     metrics: Option<TcpListener>,
 }
@@ -51,15 +51,6 @@ impl BoundGateway {
 
     pub(super) fn address(&self) -> Result<SocketAddr> {
         Ok(self.listener.local_addr()?)
-    }
-
-    pub(super) fn config(&self) -> &gfs_gateway::Config {
-        &self.config
-    }
-
-    /// The directory of the buckets.
-    pub(super) fn root(&self) -> &str {
-        self.config.root.as_str()
     }
 
     pub(super) async fn serve(self, stop: CancellationToken) -> Result<()> {

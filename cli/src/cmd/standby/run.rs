@@ -233,7 +233,7 @@ impl Copier<'_> {
                 return Err(refusal(format!("the last copy has {path}, but the new one would not"), step));
             }
         }
-        let outgoing = Outgoing::new(self.primary, self.standby.cluster_id());
+        let outgoing = Outgoing { primary: self.primary, standby: self.standby.cluster_id() };
         for typed in &self.args.directories {
             let path = sources::parse_path(typed)?;
             match outgoing.check(&path).await {
@@ -251,7 +251,7 @@ impl Copier<'_> {
         let started = Instant::now();
         let start = self.stop.run_until_cancelled(Box::pin(self.examine())).await.ok_or(Interrupted)??;
         self.publish_freshness(standby, start.last.as_ref()).await?;
-        let outgoing = Outgoing::new(self.primary, self.standby.cluster_id());
+        let outgoing = Outgoing { primary: self.primary, standby: self.standby.cluster_id() };
         let mut totals = RunTotals { directories: start.directories.len() as u64, ..RunTotals::default() };
         let copied = Box::pin(self.send_and_complete(standby, &start, &outgoing, &mut totals)).await;
         // Until they are removed, each write to the primary copies a chunk. The next run removes them in any case.

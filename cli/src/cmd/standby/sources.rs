@@ -64,15 +64,11 @@ pub(super) struct Snapshot {
 
 /// The snapshots that a primary holds for one standby.
 pub(super) struct Outgoing<'a> {
-    primary: &'a Gfs,
-    standby: ClusterId,
+    pub(super) primary: &'a Gfs,
+    pub(super) standby: ClusterId,
 }
 
-impl<'a> Outgoing<'a> {
-    pub(super) fn new(primary: &'a Gfs, standby: ClusterId) -> Self {
-        Self { primary, standby }
-    }
-
+impl Outgoing<'_> {
     /// A snapshot can't leave its metadata volume. There it gets a name that has no versions, and that S3 doesn't show.
     fn holder_in(&self, volume: Option<&str>) -> String {
         match volume {

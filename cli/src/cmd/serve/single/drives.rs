@@ -38,15 +38,7 @@ impl Drive {
     }
 
     pub(super) fn problem(&self, text: &str) -> DriveProblem {
-        let Self { directory, master, chunkserver, .. } = self;
-        problem_of(
-            &WantedDrive {
-                path: directory.path().to_owned(),
-                master: master.clone(),
-                chunkserver: chunkserver.clone(),
-            },
-            text,
-        )
+        problem_of(self.directory.path(), self.master.iter().chain([&self.chunkserver]), text)
     }
 }
 
@@ -58,9 +50,9 @@ struct UnusableDrive {
     reason: &'static str,
 }
 
-fn problem_of(drive: &WantedDrive, text: &str) -> DriveProblem {
-    let addresses = drive.master.iter().chain([&drive.chunkserver]).map(|it| it.advertise.clone()).collect();
-    DriveProblem { path: drive.path.display().to_string(), text: text.to_owned(), addresses }
+fn problem_of<'a>(path: &Path, servers: impl Iterator<Item = &'a ServerAddress>, text: &str) -> DriveProblem {
+    let addresses = servers.map(|server| server.advertise.clone()).collect();
+    DriveProblem { path: path.display().to_string(), text: text.to_owned(), addresses }
 }
 
 pub(super) struct Drives {
@@ -178,7 +170,10 @@ impl Drives {
 
     /// The drives that this start has left out.
     pub(super) fn problems(&self) -> Vec<DriveProblem> {
-        self.unusable.iter().map(|drive| problem_of(&drive.wanted, drive.reason)).collect()
+        let problem = |UnusableDrive { wanted, reason, .. }: &UnusableDrive| {
+            problem_of(&wanted.path, wanted.master.iter().chain([&wanted.chunkserver]), reason)
+        };
+        self.unusable.iter().map(problem).collect()
     }
 
     pub(super) fn directories(&self) -> impl Iterator<Item = &DataDirectory> {

@@ -52,13 +52,16 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
     let drives = Drives::open(&settings.drives, settings.empty_drives)?;
     let (problems, reported_problems) = tokio::sync::watch::channel(drives.problems());
     let mut tokens = drives.directories().map(DataDirectory::gateway_token);
-    let (log, settings_file) = (gateway.log, settings_file(top, &gateway));
+    let (log, settings_file) = (gateway.log, gateway.config.clone().or_else(|| top.config.clone()));
     let own_cluster = args::Gateway { masters: drives.masters(), token_file: tokens.next(), ..gateway };
     // Clients that come early wait in the port's queue, instead of being refused.
     let gateway =
         BoundGateway::bind(top, own_cluster).await?.with_drives(tokens.collect(), reported_problems);
-    let access =
-        WantedAccess::read(gateway.root(), settings.private_buckets, settings.access_file.as_deref())?;
+    let access = WantedAccess::read(
+        gateway.config.root.as_str(),
+        settings.private_buckets,
+        settings.access_file.as_deref(),
+    )?;
     let s3 = gateway.address()?;
     drives.announce(s3)?;
     drives.log_problems();
@@ -95,8 +98,7 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
         }
         // S3 must not depend on the web UI, whose port may be taken.
         if let Some(wanted) = settings.console
-            && let Err(error) =
-                Box::pin(console::start(wanted, gateway.config(), &web_ui, stop.clone())).await
+            && let Err(error) = Box::pin(console::start(wanted, &gateway.config, &web_ui, stop.clone())).await
         {
             tracing::warn!(error = message_of(&error), "running without the web UI");
         }
@@ -133,10 +135,6 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
     children.stop(Role::Chunkserver, began + CHUNKSERVER_STOPPED_AFTER).await;
     children.stop(Role::Master, began + MASTER_STOPPED_AFTER).await;
     outcome
-}
-
-fn settings_file(top: &args::TopSettings, flags: &args::Gateway) -> Option<PathBuf> {
-    flags.config.clone().or_else(|| top.config.clone())
 }
 
 /// Checks the port here, so that the error can name the flag of this command.
