@@ -1,11 +1,9 @@
 //! Reads and writes the Secrets of a release. Helm doesn't know them, so they stay when it is uninstalled.
 
-use std::collections::BTreeMap;
-
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Client;
-use kube::api::{ObjectMeta, PostParams};
+use kube::api::PostParams;
 
 use crate::error::{Error, Result};
 use crate::release::Release;

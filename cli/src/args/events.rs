@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::args::ClientSettings;
+use crate::args::{ClientSettings, Plain};
 use crate::values::units::parse_number;
 
 const WATCH_HELP: &str = "\

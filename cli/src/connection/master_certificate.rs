@@ -13,7 +13,7 @@ use gfs_proto::Environment;
 use gfs_proto::access::Gate;
 use gfs_proto::net::{Connection, Listener, Net};
 
-use crate::exit::{self, ErrorWithAdvice, usage_error};
+use crate::exit::{self, usage_error};
 
 const POLL: Duration = Duration::from_millis(50);
 

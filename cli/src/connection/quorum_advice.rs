@@ -15,7 +15,7 @@ use gfs_proto::pb::LeaderRequest;
 use gfs_proto::{Environment, Error};
 
 use crate::config::CommandSettings;
-use crate::exit::{self, ErrorWithAdvice};
+use crate::exit::{self};
 
 /// Time for a master to answer.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(1);

@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use tokio::fs::File;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::timeout;
 use tokio_stream::wrappers::TcpListenerStream;
 
 use crate::error::{Error, Result, within};
@@ -93,7 +92,7 @@ struct Backup {
 async fn open(directory: &Path, wanted: &str) -> Result<Backup> {
     let names = std::fs::read_dir(directory)
         .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect::<Result<Vec<_>, _>>())
-        .map_err(Error::at_path("list", &directory))?;
+        .map_err(Error::at_path("list", directory))?;
     let name = find_backup(names.iter().filter_map(|name| name.to_str()), wanted).ok_or_else(|| {
         let which = if wanted == NEWEST { "gfs-*.backup" } else { wanted };
         Error::unusable(

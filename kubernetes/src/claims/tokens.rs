@@ -1,6 +1,6 @@
 //! The user of a volume, whose token reaches only its data, and the Secret that hands this token to the nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use gfs_output::{NewUser, User};
 use k8s_openapi::api::core::v1::Secret;

@@ -1,6 +1,5 @@
 //! Makes the directory of the buckets, the buckets that the values name, and a first key. It removes none of them.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_output::{ListedKey, NewKey};

@@ -19,7 +19,7 @@ pub(crate) struct Valid {
 
 /// `None` if the cluster refuses the token. Nobody else may use the file `copy` meanwhile.
 pub(crate) async fn check(gfs: &Gfs, copy: &Path, token: &str) -> Result<Option<Valid>> {
-    let failed = || Error::at_path("keep a token in", &copy);
+    let failed = || Error::at_path("keep a token in", copy);
     tokio::fs::write(copy, token).await.map_err(failed())?;
     let identity = gfs.with_token_file(copy).one::<User>(&["whoami"]).await;
     let token = tokio::fs::read_to_string(copy).await.map_err(failed())?.trim().to_owned();

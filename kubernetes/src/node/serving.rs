@@ -16,7 +16,7 @@ const SOCKET_PATH_BYTES_MAX: usize = 107;
 /// Fails while another process has the lock. After a forced deletion, a pod can start while the former one still runs.
 pub(crate) fn lock(path: &Path) -> Result<File> {
     let file = make_parent(path).and_then(|()| File::create(path));
-    let file = file.map_err(Error::at_path("make", &path))?;
+    let file = file.map_err(Error::at_path("make", path))?;
     file.try_lock().map_err(|error| {
         Error::unusable(
             format!("can't lock {} ({error})", path.display()),
@@ -34,7 +34,7 @@ pub(crate) fn listen(path: &Path) -> Result<UnixListenerStream> {
     }
     let cleared = make_parent(path).and_then(|()| if_present(std::fs::remove_file(path)));
     let listener = cleared.and_then(|_| UnixListener::bind(path));
-    Ok(UnixListenerStream::new(listener.map_err(Error::at_path("listen at", &path))?))
+    Ok(UnixListenerStream::new(listener.map_err(Error::at_path("listen at", path))?))
 }
 
 /// The error for a server that has ended by itself.

@@ -10,7 +10,7 @@ mod restore;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::disk::{Content, Disk};
 use crate::error::{Error, Result, within};
@@ -93,7 +93,7 @@ async fn report(disk: &Disk) -> Result<()> {
 /// The Secret is optional in the pod: for a required one, the kubelet would pause up to two minutes between its tries.
 async fn wait_for_token(file: &Path) -> Result<()> {
     tracing::info!(file = %file.display(), "waiting for a token, which the controller writes once a master leads");
-    while !tokio::fs::try_exists(file).await.map_err(Error::at_path("read", &file))? {
+    while !tokio::fs::try_exists(file).await.map_err(Error::at_path("read", file))? {
         sleep(TOKEN_POLL).await;
     }
     Ok(())

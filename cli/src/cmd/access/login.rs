@@ -13,7 +13,7 @@ use crate::cmd::access::user_and_invite;
 use crate::config::CommandSettings;
 use crate::connection::master_certificate;
 use crate::connection::session::Session;
-use crate::exit::{self, ErrorWithAdvice, usage_error};
+use crate::exit::{self, usage_error};
 use crate::output::print_value;
 use crate::output::results::AccessResult;
 use crate::process::secret_input;

@@ -5,7 +5,6 @@ use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use gfs_proto::access::EncodedText;
 use serde_json::{Deserializer, Value};
 
 use crate::config::toml_file::decode_utf8_or_utf16;

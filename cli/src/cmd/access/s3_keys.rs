@@ -1,7 +1,7 @@
 //! `gfs key create`, `gfs key list`, `gfs key change`, `gfs key renew` and `gfs key remove`
 
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use anyhow::Result;
 use futures::TryStreamExt;
@@ -19,9 +19,8 @@ use crate::args::{
 use crate::cmd::access::policy_file::{read_policy, read_secret};
 use crate::cmd::access::user_and_invite::explain_missing_user;
 use crate::connection::session::{Session, run_connected};
-use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
+use crate::exit::{self, failed_with, usage_error};
 use crate::files::remote_path::normalize_path;
-use crate::output::print_line;
 use crate::output::results::AccessResult;
 use crate::values::date::to_unix_ms;
 use crate::values::expiry::{KeyExpiry, expiry_suffix, show_expiry};

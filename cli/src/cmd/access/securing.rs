@@ -18,7 +18,7 @@ use crate::cmd::access::{access_file, login, who_can_read};
 use crate::config::CommandSettings;
 use crate::connection::master_certificate;
 use crate::connection::session::{Session, run_connected};
-use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
+use crate::exit::{self, failed_with, usage_error};
 use crate::output::print_value;
 use crate::output::results::AccessResult;
 use crate::process::secret_input;

@@ -12,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::exit::usage_error;
 use crate::listeners::listen_as_server;
+use crate::output::print_value;
 use crate::output::results::ClusterResult;
-use crate::output::{print_json, print_line, print_value};
 use crate::process::logging::answer_operators;
 use crate::process::shared_directory::make_private_if_unused;
 use crate::process::stop_signal::StopSignal;

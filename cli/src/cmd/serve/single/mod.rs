@@ -16,7 +16,6 @@ mod setup;
 mod upkeep;
 
 use std::io::ErrorKind;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
