@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use gfs_client::fs::{AccessMode, Gfs, Identity, Token, User, UserKind};
 use gfs_client::tokens;
-use serde::Serialize;
 
 use crate::args::{Login, Logout, Plain, TopSettings};
 use crate::cmd::access::user_and_invite;
@@ -14,6 +13,7 @@ use crate::config::CommandSettings;
 use crate::connection::master_certificate;
 use crate::connection::session::Session;
 use crate::exit::{self, usage_error};
+use crate::output::json::json_structs;
 use crate::output::print_value;
 use crate::output::results::AccessResult;
 use crate::process::secret_input;
@@ -60,8 +60,7 @@ pub(crate) async fn login(top: &TopSettings, args: &Login) -> Result<()> {
     fs.close().await;
     let identity = identity?;
     save_token(&file, &token)?;
-    let value = IdentityJson { file: Some(file.display().to_string()), ..identity_as_json(&identity) };
-    print_value(settings.json, &value, || {
+    print_value(settings.json, &IdentityJson::new(&identity, Some(&file)), || {
         format!("{}\nthe token is in {}", describe(&identity), file.display())
     })?;
     if has_replaced { user_and_invite::await_end_of_old_token(&fs).await } else { Ok(()) }
@@ -146,26 +145,17 @@ pub(crate) fn logout(top: &TopSettings, args: &Logout) -> Result<()> {
 
 pub(crate) async fn whoami(session: &Session, _: &Plain) -> Result<()> {
     let identity = session.fs.identity().await?;
-    session.print(&identity_as_json(&identity), || describe(&identity))
+    session.print(&IdentityJson::new(&identity, None), || describe(&identity))
 }
 
-#[derive(Serialize)]
-struct IdentityJson<'a> {
-    user: Option<&'a String>,
-    #[serde(flatten)]
-    known: Option<user_and_invite::UserJson<'a>>,
-    access: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    file: Option<String>,
-}
-
-fn identity_as_json(identity: &Identity) -> IdentityJson<'_> {
-    let known = identity.user.as_ref().map(user_and_invite::as_json);
-    IdentityJson {
-        user: identity.user.as_ref().map(|user| &user.name),
-        known,
-        access: identity.mode.name(),
-        file: None,
+json_structs! {
+    struct IdentityJson<'a> from (identity: &'a Identity, file: Option<&Path>) {
+        user: Option<&'a String> = identity.user.as_ref().map(|user| &user.name),
+        #[serde(flatten)]
+        known: Option<UserJson<'a>> = identity.user.as_ref().map(UserJson::new),
+        access: &'static str = identity.mode.name(),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        file: Option<String> = file.map(|file| file.display().to_string()),
     }
 }
 

@@ -10,7 +10,6 @@ use gfs_gateway::keys::{self, FullKey, Grant, NewKey};
 use gfs_gateway::root_key;
 use gfs_output::{ListedKey, Right};
 use gfs_proto::text::escape_controls;
-use serde::Serialize;
 use serde_json::Value;
 
 use crate::args::{
@@ -21,6 +20,7 @@ use crate::cmd::access::user_and_invite::explain_missing_user;
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, failed_with, usage_error};
 use crate::files::remote_path::normalize_path;
+use crate::output::json::json_structs;
 use crate::output::results::AccessResult;
 use crate::values::date::to_unix_ms;
 use crate::values::expiry::{KeyExpiry, expiry_suffix, show_expiry};
@@ -94,7 +94,7 @@ pub(crate) async fn create_key(fs: &Gfs, args: &KeyCreate) -> Result<FullKey> {
 
 async fn create(session: &Session, args: &KeyCreate) -> Result<()> {
     let full = create_key(&session.fs, args).await?;
-    let (mut value, key) = (as_json(&full), &full.key);
+    let (mut value, key) = (KeyJson::new(&full), &full.key);
     if args.secret.secret_file.is_some() || args.secret.secret_env.is_some() {
         session.print(&value, || format!("made the key {}", escape_controls(&as_line(&full))))?;
     } else {
@@ -134,13 +134,13 @@ async fn change(session: &Session, args: &KeyChange) -> Result<()> {
     }
     let changed = keys::change(&session.fs, id, secret.as_deref(), rights).await;
     let full = changed.map_err(|error| explain_missing_key(id, error))?.full;
-    session.print(&as_json(&full), || escape_controls(&as_line(&full)))
+    session.print(&KeyJson::new(&full), || escape_controls(&as_line(&full)))
 }
 
 async fn list(session: &Session, _: &Plain) -> Result<()> {
     let mut keys = keys::list_full(&session.fs);
     while let Some(key) = keys.try_next().await? {
-        session.print(&as_json(&key), || escape_controls(&as_line(&key)))?;
+        session.print(&KeyJson::new(&key), || escape_controls(&as_line(&key)))?;
     }
     Ok(())
 }
@@ -215,35 +215,23 @@ fn policy_of(full: &FullKey) -> Option<Value> {
     full.policy.as_ref().map(|text| serde_json::from_str(text).unwrap_or_else(|_| text.as_str().into()))
 }
 
-#[derive(Serialize)]
-struct KeyJson<'a> {
-    #[serde(flatten)]
-    listed: ListedKey,
-    #[serde(flatten)]
-    new: Option<gfs_output::NewKey>,
-    manages: &'a [String],
-    policy: Option<Value>,
-    user: Option<&'a String>,
-    created_ms: u64,
-    expires_ms: Option<u64>,
-    ends_with_user: bool,
+json_structs! {
+    /// A key as JSON, without its secret.
+    struct KeyJson<'a> from (full: &'a FullKey) {
+        #[serde(flatten)]
+        listed: ListedKey =
+            ListedKey { key: full.key.id.clone(), rights: full.key.grants.iter().map(right_of).collect() },
+        #[serde(flatten)]
+        new: Option<gfs_output::NewKey> = None,
+        manages: &'a [String] = &full.managed,
+        policy: Option<Value> = policy_of(full),
+        user: Option<&'a String> = full.key.user.as_ref().map(|user| &user.name),
+        created_ms: u64 = to_unix_ms(full.key.created),
+        expires_ms: Option<u64> = full.expires.map(to_unix_ms),
+        ends_with_user: bool = full.ends_with_user,
+    }
 }
 
-/// A key as JSON, without its secret.
-fn as_json(full: &FullKey) -> KeyJson<'_> {
-    let key = &full.key;
-
-    let rights =
-        key.grants.iter().map(|grant| Right { path: grant.path.clone(), write: grant.write }).collect();
-    let user = key.user.as_ref().map(|user| &user.name);
-    KeyJson {
-        listed: ListedKey { key: key.id.clone(), rights },
-        new: None,
-        manages: &full.managed,
-        policy: policy_of(full),
-        user,
-        created_ms: to_unix_ms(key.created),
-        expires_ms: full.expires.map(to_unix_ms),
-        ends_with_user: full.ends_with_user,
-    }
+fn right_of(grant: &Grant) -> Right {
+    Right { path: grant.path.clone(), write: grant.write }
 }

@@ -7,11 +7,10 @@ use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use gfs_client::ClusterDetails;
-use gfs_client::fs::{AccessChange, AccessMode, AccessStatus};
+use gfs_client::fs::{AccessChange, AccessMode, AccessStatus, ServerAccess, Stranger};
 use gfs_output::Authority;
 use gfs_proto::id::{MasterId, ServerId, shorten_server_id};
 use gfs_proto::text::{escape_controls, show_rough_duration};
-use serde::Serialize;
 
 use crate::args::{Access, AccessPrepare, Plain, Switch, TopSettings, Transport};
 use crate::cmd::access::{access_file, login, who_can_read};
@@ -19,6 +18,7 @@ use crate::config::CommandSettings;
 use crate::connection::master_certificate;
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, failed_with, usage_error};
+use crate::output::json::{json_structs, to_millis};
 use crate::output::print_value;
 use crate::output::results::AccessResult;
 use crate::process::secret_input;
@@ -227,7 +227,7 @@ async fn prepare_with_proof(session: &Session, data: &Path, servers: &[ServerId]
 
 async fn print_status(session: &Session, _: &Plain) -> Result<()> {
     let status = session.fs.admin().access_status().await?;
-    session.print(&status_as_json(&status), || status_as_text(&status))
+    session.print(&StatusJson::new(&status), || status_as_text(&status))
 }
 
 /// Describes in one line who may use the cluster, and the next step towards securing it.
@@ -244,56 +244,30 @@ pub(crate) fn describe_mode(mode: AccessMode) -> &'static str {
     }
 }
 
-#[derive(Serialize)]
-struct ServerJson<'a> {
-    name: &'a str,
-    address: &'a str,
-    problem: Option<&'a str>,
-    readable_by_others: bool,
-}
+json_structs! {
+    struct ServerJson<'a> from (server: &'a ServerAccess) {
+        name: &'a str = &server.name,
+        address: &'a str = &server.address,
+        problem: Option<&'a str> = server.problem.as_deref(),
+        readable_by_others: bool = server.readable_by_others,
+    }
 
-#[derive(Serialize)]
-struct StrangerJson<'a> {
-    address: &'a str,
-    last_call: &'a str,
-    calls: u64,
-    age_ms: Option<u64>,
-}
+    struct StrangerJson<'a> from (stranger: &'a Stranger) {
+        address: &'a str = &stranger.address,
+        last_call: &'a str = &stranger.last_call,
+        calls: u64 = stranger.calls,
+        age_ms: Option<u64> = to_millis(stranger.age),
+    }
 
-#[derive(Serialize)]
-struct StatusJson<'a> {
-    access: &'static str,
-    open_metrics: bool,
-    plain_data: bool,
-    renewing: bool,
-    servers: Vec<ServerJson<'a>>,
-    strangers: Vec<StrangerJson<'a>>,
-    outdated_users: &'a [String],
-    share_links: bool,
-}
-
-fn status_as_json(status: &AccessStatus) -> StatusJson<'_> {
-    let servers = status.servers.iter().map(|server| ServerJson {
-        name: &server.name,
-        address: &server.address,
-        problem: server.problem.as_deref(),
-        readable_by_others: server.readable_by_others,
-    });
-    let strangers = status.strangers.iter().map(|stranger| StrangerJson {
-        address: &stranger.address,
-        last_call: &stranger.last_call,
-        calls: stranger.calls,
-        age_ms: u64::try_from(stranger.age.as_millis()).ok(),
-    });
-    StatusJson {
-        access: status.mode.name(),
-        open_metrics: status.open_metrics,
-        plain_data: status.plain_data,
-        renewing: status.is_renewing,
-        servers: servers.collect(),
-        strangers: strangers.collect(),
-        outdated_users: &status.outdated_users,
-        share_links: status.share_links,
+    struct StatusJson<'a> from (status: &'a AccessStatus) {
+        access: &'static str = status.mode.name(),
+        open_metrics: bool = status.open_metrics,
+        plain_data: bool = status.plain_data,
+        renewing: bool = status.is_renewing,
+        servers: Vec<ServerJson<'a>> = status.servers.iter().map(ServerJson::new).collect(),
+        strangers: Vec<StrangerJson<'a>> = status.strangers.iter().map(StrangerJson::new).collect(),
+        outdated_users: &'a [String] = &status.outdated_users,
+        share_links: bool = status.share_links,
     }
 }
 
@@ -381,7 +355,7 @@ mod tests {
         for part in ["s7", "too old", "chmod 700", "10.0.0.9  12 calls", r"Look\n", "CA: ann"] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        assert_eq!(status_as_json(&status).strangers[0].calls, 12);
+        assert_eq!(StatusJson::new(&status).strangers[0].calls, 12);
     }
 
     #[test]

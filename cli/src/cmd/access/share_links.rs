@@ -3,12 +3,12 @@
 use anyhow::Result;
 use gfs_client::fs::{LinkSecret, ShareLink};
 use gfs_proto::text::escape_controls;
-use serde::Serialize;
 
 use crate::args::{Share, ShareList, ShareRevoke, TopSettings};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, failed_with};
 use crate::files::remote_path::normalize_path;
+use crate::output::json::json_structs;
 use crate::output::results::AccessResult;
 use crate::values::date::{show_date_from_ms, to_unix_ms};
 
@@ -19,29 +19,21 @@ pub(crate) async fn run(top: &TopSettings, args: Share) -> Result<()> {
     }
 }
 
-#[derive(Serialize)]
-struct LinkJson<'a> {
-    id: &'a str,
-    path: &'a str,
-    user: &'a str,
-    key: Option<&'a str>,
-    paused: Option<&'a str>,
-    created_ms: u64,
-    expires_ms: u64,
+json_structs! {
+    struct LinkJson<'a> from (link: &'a ShareLink) {
+        id: &'a str = &link.id,
+        path: &'a str = &link.path,
+        user: &'a str = &link.user,
+        key: Option<&'a str> = link.key.as_deref(),
+        paused: Option<&'a str> = link.paused.as_deref(),
+        created_ms: u64 = to_unix_ms(link.created),
+        expires_ms: u64 = to_unix_ms(link.expires),
+    }
 }
 
 async fn list(session: &Session, args: &ShareList) -> Result<()> {
     session.fs.share_links(&normalize_path(&args.path)).await?.iter().try_for_each(|link| {
-        let value = LinkJson {
-            id: &link.id,
-            path: &link.path,
-            user: &link.user,
-            key: link.key.as_deref(),
-            paused: link.paused.as_deref(),
-            created_ms: to_unix_ms(link.created),
-            expires_ms: to_unix_ms(link.expires),
-        };
-        session.print(&value, || escape_controls(&as_line(link)).to_string())
+        session.print(&LinkJson::new(link), || escape_controls(&as_line(link)).to_string())
     })
 }
 

@@ -7,13 +7,13 @@ use anyhow::Result;
 use gfs_client::fs::{Error, Gfs, Token, User, UserKind};
 use gfs_output::NewUser;
 use gfs_proto::text::escape_controls;
-use serde::Serialize;
 
 use crate::args::{self, Invite, InvitedRole, Plain, TopSettings, UserAdd, UserName, UserRenew};
 use crate::cmd::access::readable::{describe_readable, describe_shared_uid};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, failed_with, usage_error};
 use crate::files::remote_path::normalize_path;
+use crate::output::json::json_structs;
 use crate::output::results::AccessResult;
 use crate::values::date::to_unix_ms;
 use crate::values::expiry::{expiry_suffix, show_expiry};
@@ -47,7 +47,7 @@ async fn add(session: &Session, args: &UserAdd) -> Result<()> {
     let replaces = args.replace && has_volumes && find(&session.fs, &args.name).await?.is_some();
     let is_own = replaces && session.fs.identity().await?.user.is_some_and(|own| own.name == args.name);
     let (user, token) = add_user(&session.fs, args).await?;
-    let value = UserJson { new: Some(NewUser { token: token.to_text() }), ..as_json(&user) };
+    let value = UserJson { new: Some(NewUser { token: token.to_text() }), ..UserJson::new(&user) };
     if !session.json {
         let (name, rights) = (&user.name, describe_rights(&user));
         exit::print_to_stderr(&format!(
@@ -180,7 +180,7 @@ async fn list(session: &Session, _: &Plain) -> Result<()> {
     let users = session.fs.admin().list_users().await?;
     let width = users.iter().map(|user| user.name.len()).max().unwrap_or_default();
     users.iter().try_for_each(|user| {
-        session.print(&as_json(user), || {
+        session.print(&UserJson::new(user), || {
             format!("{:<width$}  {}", escape_controls(&user.name), describe_rights(user))
         })
     })
@@ -233,34 +233,22 @@ async fn remove(session: &Session, args: &UserName) -> Result<()> {
     })
 }
 
-#[derive(Serialize)]
-pub(crate) struct UserJson<'a> {
-    #[serde(flatten)]
-    listed: gfs_output::User,
-    #[serde(flatten)]
-    new: Option<NewUser>,
-    uid: u32,
-    gid: u32,
-    groups: &'a [u32],
-    root: bool,
-    expires_ms: Option<u64>,
-    disabled: bool,
-}
-
-pub(crate) fn as_json(user: &User) -> UserJson<'_> {
-    UserJson {
-        listed: gfs_output::User {
+json_structs! {
+    pub(crate) struct UserJson<'a> from (user: &'a User) {
+        #[serde(flatten)]
+        listed: gfs_output::User = gfs_output::User {
             user: Some(user.name.clone()),
             kind: Some(user.kind.name().to_owned()),
             directory: user.directory.clone(),
         },
-        new: None,
-        uid: user.uid,
-        gid: user.gid,
-        groups: &user.groups,
-        root: user.root,
-        expires_ms: user.expires.map(to_unix_ms),
-        disabled: user.is_disabled,
+        #[serde(flatten)]
+        new: Option<NewUser> = None,
+        uid: u32 = user.uid,
+        gid: u32 = user.gid,
+        groups: &'a [u32] = &user.groups,
+        root: bool = user.root,
+        expires_ms: Option<u64> = user.expires.map(to_unix_ms),
+        disabled: bool = user.is_disabled,
     }
 }
 

@@ -12,6 +12,7 @@ use gfs_proto::text::{escape_controls, shell_quote};
 use serde::Serialize;
 
 use crate::exit::usage_error;
+use crate::output::json::json_structs;
 use crate::values::date::show_date_from_ms;
 use crate::values::entry_setting::Setting;
 
@@ -69,21 +70,21 @@ enum Found {
     Settings(Box<Bucket>),
 }
 
-#[derive(Serialize)]
-pub(super) struct RunJson<'a> {
-    began_ms: u64,
-    objects: u64,
-    versions: u64,
-    uploads: u64,
-    failed: u64,
-    error: Option<&'a String>,
-}
+json_structs! {
+    pub(super) struct RunJson<'a> from (run: &'a Run) {
+        began_ms: u64 = run.began_ms,
+        objects: u64 = run.objects,
+        versions: u64 = run.versions,
+        uploads: u64 = run.uploads,
+        failed: u64 = run.failed,
+        error: Option<&'a String> = run.stalled.as_ref().or(run.error.as_ref()),
+    }
 
-#[derive(Serialize)]
-pub(super) struct RuleJson<'a> {
-    id: &'a str,
-    enabled: bool,
-    text: String,
+    pub(super) struct RuleJson<'a> from (rule: &'a Rule) {
+        id: &'a str = &rule.id,
+        enabled: bool = !rule.disabled,
+        text: String = rule.to_string(),
+    }
 }
 
 #[derive(Serialize)]
@@ -120,26 +121,16 @@ impl Report {
         Self(read.unwrap_or_else(|_| Err(anyhow!("the masters of the root group don't answer"))))
     }
 
-    pub(super) fn as_json<'a>(&'a self) -> Option<BucketJson<'a>> {
-        let run = |run: &'a Run| RunJson {
-            began_ms: run.began_ms,
-            objects: run.objects,
-            versions: run.versions,
-            uploads: run.uploads,
-            failed: run.failed,
-            error: run.stalled.as_ref().or(run.error.as_ref()),
-        };
-        let rule =
-            |rule: &'a Rule| RuleJson { id: &rule.id, enabled: !rule.disabled, text: rule.to_string() };
+    pub(super) fn as_json(&self) -> Option<BucketJson<'_>> {
         match &self.0 {
             Ok(Found::Nothing | Found::Hidden) => None,
             Err(error) => Some(BucketJson::Failed { error: error.to_string() }),
             Ok(Found::Settings(bucket)) => Some(BucketJson::Settings {
                 public: bucket.public.to_string(),
                 expire_days: bucket.expire_days,
-                rules: bucket.rules.iter().map(rule).collect(),
-                last_run: bucket.runs.last.as_ref().map(run),
-                current_run: bucket.runs.current.as_ref().map(run),
+                rules: bucket.rules.iter().map(RuleJson::new).collect(),
+                last_run: bucket.runs.last.as_ref().map(RunJson::new),
+                current_run: bucket.runs.current.as_ref().map(RunJson::new),
             }),
         }
     }

@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 use gfs_client::fs::{Attributes, Changes, Code, Coding, Gfs, Usage};
-use serde::Serialize;
 
 use crate::exit::usage_error;
+use crate::output::json::json_structs;
 use crate::values::code_fit::describe_misfits;
 use crate::values::entry_setting::Setting;
 use crate::values::units::show_duration;
@@ -53,21 +53,13 @@ pub(super) async fn notes_after(fs: &Gfs, entry: &Attributes, settings: &[Settin
     Some(describe_misfits(usage.coding?, usage.replication?, &fs.admin().overview().await.ok()?))
 }
 
-#[derive(Serialize)]
-pub(super) struct CodingJson {
-    code: Option<Code>,
-    after_ms: u64,
-    racks: Option<u32>,
-    inherited: bool,
-}
-
-pub(super) fn as_json(entry: &Attributes, usage: &Usage) -> Option<CodingJson> {
-    usage.coding.map(|coding| CodingJson {
-        code: coding.code,
-        after_ms: u64::try_from(coding.after.as_millis()).unwrap_or(u64::MAX),
-        racks: coding.racks,
-        inherited: entry.coding.is_none(),
-    })
+json_structs! {
+    pub(super) struct CodingJson from (entry: &Attributes, coding: Coding) {
+        code: Option<Code> = coding.code,
+        after_ms: u64 = u64::try_from(coding.after.as_millis()).unwrap_or(u64::MAX),
+        racks: Option<u32> = coding.racks,
+        inherited: bool = entry.coding.is_none(),
+    }
 }
 
 pub(super) fn line_of(entry: &Attributes, usage: &Usage) -> Option<String> {

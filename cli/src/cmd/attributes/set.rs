@@ -5,7 +5,6 @@ use futures::StreamExt;
 use gfs_client::fs::{At, Attributes, Changes, EntryId, Gfs, Usage, Versioning};
 use gfs_output::Quota;
 use gfs_proto::text::{escape_controls, shell_quote, show_bytes};
-use serde::Serialize;
 
 use crate::args::Set;
 use crate::cmd::attributes::recursive_change::change;
@@ -16,6 +15,7 @@ use crate::connection::session::Session;
 use crate::exit::{print_to_stderr, usage_error};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
+use crate::output::json::json_structs;
 use crate::output::results::OldVersions;
 use crate::values::entry_setting::Setting;
 use crate::values::retention::lock_as_json;
@@ -51,7 +51,7 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
             let usage = fs.own_usage(path).await?;
             let bucket = bucket::Report::read(fs, path, &entry).await;
             let (mut value, mut text) =
-                (as_json(path, &entry, &usage, &bucket), as_text(path, &entry, &usage));
+                (SettingsJson::new(path, &entry, &usage, &bucket), as_text(path, &entry, &usage));
             if entry.is_directory() && fs.is_private(path).await.unwrap_or(false) {
                 value.private = Some(true);
                 text.push_str("\n  private      on: other users can't access new entries in it");
@@ -179,51 +179,30 @@ fn add_setting(changes: Changes, setting: Setting, entry: &Attributes, is_top: b
     }
 }
 
-#[derive(Serialize)]
-struct SettingsJson<'a> {
-    path: &'a str,
-    replication: Option<u32>,
-    trash_ms: Option<u64>,
-    coding: Option<coding::CodingJson>,
-    #[serde(flatten)]
-    quota: Quota,
-    max_entries: Option<u64>,
-    entries: u64,
-    trash_bytes: u64,
-    trash_entries: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    versions: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lock: Option<gfs_output::Lock>,
-    #[serde(flatten)]
-    old_versions: Option<OldVersions>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    private: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    bucket: Option<bucket::BucketJson<'a>>,
-}
-
-fn as_json<'a>(
-    path: &'a str,
-    entry: &'a Attributes,
-    usage: &'a Usage,
-    bucket: &'a bucket::Report,
-) -> SettingsJson<'a> {
-    SettingsJson {
-        path,
-        replication: entry.replication,
-        trash_ms: entry.trash.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-        coding: coding::as_json(entry, usage),
-        quota: Quota { max_bytes: usage.bytes_max, bytes: usage.bytes },
-        max_entries: usage.entries_max,
-        entries: usage.files + usage.directories,
-        trash_bytes: usage.trash_bytes,
-        trash_entries: usage.trash_entries,
-        versions: (usage.versioning != Versioning::Off).then(|| usage.versioning.to_string()),
-        lock: usage.object_lock.map(lock_as_json),
-        old_versions: OldVersions::of(usage),
-        private: None,
-        bucket: bucket.as_json(),
+json_structs! {
+    struct SettingsJson<'a>
+    from (path: &'a str, entry: &Attributes, usage: &Usage, bucket: &'a bucket::Report) {
+        path: &'a str = path,
+        replication: Option<u32> = entry.replication,
+        trash_ms: Option<u64> = entry.trash.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+        coding: Option<coding::CodingJson> = usage.coding.map(|rule| coding::CodingJson::new(entry, rule)),
+        #[serde(flatten)]
+        quota: Quota = Quota { max_bytes: usage.bytes_max, bytes: usage.bytes },
+        max_entries: Option<u64> = usage.entries_max,
+        entries: u64 = usage.files + usage.directories,
+        trash_bytes: u64 = usage.trash_bytes,
+        trash_entries: u64 = usage.trash_entries,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        versions: Option<String> =
+            (usage.versioning != Versioning::Off).then(|| usage.versioning.to_string()),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        lock: Option<gfs_output::Lock> = usage.object_lock.map(lock_as_json),
+        #[serde(flatten)]
+        old_versions: Option<OldVersions> = OldVersions::of(usage),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        private: Option<bool> = None,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        bucket: Option<bucket::BucketJson<'a>> = bucket.as_json(),
     }
 }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use gfs_client::fs::{ErrorKind, Event, EventBookmark, EventKind, Events, Kind};
 use gfs_proto::text::escape_controls;
-use serde::Serialize;
 use tokio::io::AsyncWriteExt;
 
 use crate::args::Watch;
@@ -18,6 +17,7 @@ use crate::exit::{USAGE, error_with_advice};
 use crate::files::entry_json::kind_name;
 use crate::files::local_temp_file::TemporaryFile;
 use crate::files::remote_path::normalize_path;
+use crate::output::json::json_structs;
 use crate::process::stop_signal::StopSignal;
 use crate::values::date::{show_date, to_unix_ms};
 
@@ -89,34 +89,23 @@ async fn next_event(events: &mut Events, args: &Watch) -> Result<Option<Event>> 
     Ok(events.next().await?)
 }
 
-#[derive(Serialize)]
-struct EventJson<'a> {
-    event: &'static str,
-    path: &'a str,
-    moved_from: Option<&'a str>,
-    kind: &'static str,
-    id: u64,
-    bytes: Option<u64>,
-    has_entries: bool,
-    version: Option<&'a str>,
-    time_ms: u64,
-    bookmark: &'a EventBookmark,
+json_structs! {
+    struct EventJson<'a> from (event: &'a Event, bookmark: &'a EventBookmark) {
+        event: &'static str = event.kind.name(),
+        path: &'a str = &event.path,
+        moved_from: Option<&'a str> = event.moved_from.as_deref(),
+        kind: &'static str = kind_name(event.entry_kind),
+        id: u64 = event.id.raw(),
+        bytes: Option<u64> = event.length,
+        has_entries: bool = event.has_entries,
+        version: Option<&'a str> = event.version.as_deref(),
+        time_ms: u64 = to_unix_ms(event.time),
+        bookmark: &'a EventBookmark = bookmark,
+    }
 }
 
 fn print_event(session: &Session, event: &Event, bookmark: &EventBookmark) -> Result<()> {
-    let value = EventJson {
-        event: event.kind.name(),
-        path: &event.path,
-        moved_from: event.moved_from.as_deref(),
-        kind: kind_name(event.entry_kind),
-        id: event.id.raw(),
-        bytes: event.length,
-        has_entries: event.has_entries,
-        version: event.version.as_deref(),
-        time_ms: to_unix_ms(event.time),
-        bookmark,
-    };
-    session.print(&value, || {
+    session.print(&EventJson::new(event, bookmark), || {
         let slash = if event.entry_kind == Kind::Directory { "/" } else { "" };
         let show = |path: &str| format!("{}{slash}", escape_controls(path.trim_end_matches('/')));
         let from = event.moved_from.as_deref().map(|from| format!("{} -> ", show(from))).unwrap_or_default();

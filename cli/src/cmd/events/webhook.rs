@@ -10,12 +10,12 @@ use gfs_gateway::webhooks::{self, Webhook, arn_of};
 use gfs_proto::path::FilePath;
 use gfs_proto::pb::EventQueue;
 use gfs_proto::text::{escape_controls, show_rough_duration};
-use serde::Serialize;
 
 use crate::args::{self, Plain, TopSettings, WebhookAdd, WebhookRemove, WebhookSkip};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{EXISTS, NOT_FOUND, USAGE, error_with_advice, failed_with, usage_error};
 use crate::files::remote_path::normalize_path;
+use crate::output::json::{json_structs, unless_empty};
 use crate::output::results::FileResult;
 use crate::process::secret_input::first_line;
 
@@ -52,7 +52,7 @@ async fn add(session: &Session, args: &WebhookAdd) -> Result<()> {
         }
         added => added?,
     }
-    session.print(&as_json(&webhook, &[]), || {
+    session.print(&WebhookJson::new(&webhook, &[]), || {
         format!(
             "Buckets at or below {} can now send their events there, for example with:\n  \
              mc event add ALIAS/BUCKET {} --event put,delete",
@@ -68,7 +68,7 @@ async fn list(session: &Session, _: &Plain) -> Result<()> {
     queues.sort_by(|one, other| one.path.cmp(&other.path));
     for webhook in &webhooks {
         let own: Vec<&EventQueue> = queues.iter().filter(|queue| queue.webhook == webhook.name).collect();
-        session.print(&as_json(webhook, &own), || {
+        session.print(&WebhookJson::new(webhook, &own), || {
             let heading =
                 format!("{}  {}  for {}", arn_of(&webhook.name), webhook.origin(), webhook.for_path);
             let mut lines = vec![heading];
@@ -148,42 +148,23 @@ async fn remove(session: &Session, args: &WebhookRemove) -> Result<()> {
     session.print(&FileResult::WebhookRemoved { webhook: name, removed: true }, String::new)
 }
 
-#[derive(Serialize)]
-struct QueueJson<'a> {
-    path: &'a str,
-    waiting: u64,
-    behind_ms: u64,
-    has_sender: bool,
-    error: Option<&'a String>,
-    lost: u64,
-    has_volume_below: bool,
-}
+json_structs! {
+    struct QueueJson<'a> from (queue: &'a EventQueue) {
+        path: &'a str = &queue.path,
+        waiting: u64 = queue.waiting,
+        behind_ms: u64 = queue.behind_ms,
+        has_sender: bool = queue.sender != 0,
+        error: Option<&'a str> = unless_empty(&queue.error),
+        lost: u64 = queue.lost,
+        has_volume_below: bool = queue.has_volume_below,
+    }
 
-#[derive(Serialize)]
-struct WebhookJson<'a> {
-    webhook: &'a str,
-    arn: String,
-    origin: String,
-    r#for: &'a str,
-    buckets: Vec<QueueJson<'a>>,
-}
-
-/// A webhook as JSON, without its secrets.
-fn as_json<'a>(webhook: &'a Webhook, queues: &'a [&'a EventQueue]) -> WebhookJson<'a> {
-    let bucket = |queue: &&'a EventQueue| QueueJson {
-        path: &queue.path,
-        waiting: queue.waiting,
-        behind_ms: queue.behind_ms,
-        has_sender: queue.sender != 0,
-        error: Some(&queue.error).filter(|error| !error.is_empty()),
-        lost: queue.lost,
-        has_volume_below: queue.has_volume_below,
-    };
-    WebhookJson {
-        webhook: &webhook.name,
-        arn: arn_of(&webhook.name),
-        origin: webhook.origin(),
-        r#for: &webhook.for_path,
-        buckets: queues.iter().map(bucket).collect(),
+    /// A webhook as JSON, without its secrets.
+    struct WebhookJson<'a> from (webhook: &'a Webhook, queues: &[&'a EventQueue]) {
+        webhook: &'a str = &webhook.name,
+        arn: String = arn_of(&webhook.name),
+        origin: String = webhook.origin(),
+        r#for: &'a str = &webhook.for_path,
+        buckets: Vec<QueueJson<'a>> = queues.iter().copied().map(QueueJson::new).collect(),
     }
 }

@@ -4,7 +4,6 @@ use anyhow::Result;
 use futures::TryStreamExt;
 use gfs_client::fs::{Kind, Usage};
 use gfs_proto::text::{escape_controls, show_bytes};
-use serde::Serialize;
 
 use crate::args::Du;
 use crate::connection::reachability::leader_probe;
@@ -13,6 +12,7 @@ use crate::exit::{failed_with, print_to_stderr};
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME, for_each_path};
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::remote_path::full_path;
+use crate::output::json::json_structs;
 use crate::output::results::OldVersions;
 use crate::values::units::show_bytes_short;
 
@@ -78,25 +78,19 @@ async fn print_subdirectories(
     Ok(())
 }
 
-#[derive(Serialize)]
-struct UsageJson<'a> {
-    path: &'a str,
-    bytes: u64,
-    files: u64,
-    directories: u64,
-    #[serde(flatten)]
-    old_versions: Option<OldVersions>,
+json_structs! {
+    struct UsageJson<'a> from (path: &'a str, usage: &Usage) {
+        path: &'a str = path,
+        bytes: u64 = usage.bytes,
+        files: u64 = usage.files,
+        directories: u64 = usage.directories,
+        #[serde(flatten)]
+        old_versions: Option<OldVersions> = OldVersions::of(usage),
+    }
 }
 
 fn print_usage(session: &Session, args: &Du, path: &str, usage: &Usage) -> Result<()> {
-    let value = UsageJson {
-        path,
-        bytes: usage.bytes,
-        files: usage.files,
-        directories: usage.directories,
-        old_versions: OldVersions::of(usage),
-    };
-    session.print(&value, || {
+    session.print(&UsageJson::new(path, usage), || {
         let bytes = usage.bytes.saturating_add(if args.versions { usage.version_bytes } else { 0 });
         let size = if args.human_readable { show_bytes_short(bytes) } else { bytes.to_string() };
         format!("{size}\t{}", escape_controls(path))

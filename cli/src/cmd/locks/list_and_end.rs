@@ -7,12 +7,12 @@ use gfs_client::fs::{ClusterOverview, EntryId, Gfs, ListedLock, LockList};
 use gfs_proto::id::ClientId;
 use gfs_proto::locks::SILENCE_SHOWN_MS;
 use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
-use serde::Serialize;
 
 use crate::args::Locks;
 use crate::connection::session::Session;
 use crate::exit::{failed_with, print_to_stderr, with_advice};
 use crate::files::remote_path::{join_path, normalize_path};
+use crate::output::json::{json_structs, unless_empty};
 use crate::output::results::FileResult;
 use crate::output::{print_json, print_line};
 
@@ -26,7 +26,7 @@ pub(crate) async fn run(session: &Session, args: &Locks) -> Result<()> {
     }
     let list = fetch(&session.fs, &normalize_path(args.path.as_deref().unwrap_or("/"))).await?;
     if session.json {
-        list.locks.iter().try_for_each(|lock| print_json(&as_json(lock)))?;
+        list.locks.iter().try_for_each(|lock| print_json(&LockJson::new(lock)))?;
     } else if !list.locks.is_empty() {
         print_line(&as_table(&list.locks))?;
     }
@@ -81,38 +81,21 @@ fn mode_of(lock: &ListedLock) -> &'static str {
     if lock.is_exclusive { "exclusive" } else { "shared" }
 }
 
-#[derive(Serialize)]
-struct LockJson<'a> {
-    path: Option<&'a String>,
-    id: u64,
-    state: &'static str,
-    kind: &'a str,
-    mode: &'static str,
-    start: u64,
-    end: Option<u64>,
-    session: u64,
-    client: &'a str,
-    user: Option<&'a String>,
-    age_ms: u64,
-    token: Option<u64>,
-    silent_ms: Option<u64>,
-}
-
-fn as_json(lock: &ListedLock) -> LockJson<'_> {
-    LockJson {
-        path: (!lock.path.is_empty()).then_some(&lock.path),
-        id: lock.file,
-        state: state_of(lock),
-        kind: if lock.is_fcntl { "fcntl" } else { "flock" },
-        mode: mode_of(lock),
-        start: lock.start,
-        end: lock.end,
-        session: lock.session,
-        client: &lock.name,
-        user: (!lock.user.is_empty()).then_some(&lock.user),
-        age_ms: lock.age_ms,
-        token: (!lock.is_waiting).then_some(lock.token),
-        silent_ms: (!lock.is_waiting).then_some(lock.silent_ms),
+json_structs! {
+    struct LockJson<'a> from (lock: &'a ListedLock) {
+        path: Option<&'a str> = unless_empty(&lock.path),
+        id: u64 = lock.file,
+        state: &'static str = state_of(lock),
+        kind: &'a str = if lock.is_fcntl { "fcntl" } else { "flock" },
+        mode: &'static str = mode_of(lock),
+        start: u64 = lock.start,
+        end: Option<u64> = lock.end,
+        session: u64 = lock.session,
+        client: &'a str = &lock.name,
+        user: Option<&'a str> = unless_empty(&lock.user),
+        age_ms: u64 = lock.age_ms,
+        token: Option<u64> = (!lock.is_waiting).then_some(lock.token),
+        silent_ms: Option<u64> = (!lock.is_waiting).then_some(lock.silent_ms),
     }
 }
 

@@ -4,7 +4,6 @@ use anyhow::Result;
 use futures::TryStreamExt;
 use gfs_client::fs::{At, Error, File, Kind, Trashed, VersionId};
 use gfs_proto::text::{escape_controls, shell_quote};
-use serde::Serialize;
 
 use crate::args::{TrashEmpty, TrashList};
 use crate::connection::session::Session;
@@ -12,6 +11,7 @@ use crate::exit::{self, IfFound, error_with_advice, failed_with};
 use crate::files::entry_json::kind_name;
 use crate::files::for_each_path::REQUESTS_AT_A_TIME;
 use crate::files::remote_path::normalize_path;
+use crate::output::json::json_structs;
 use crate::output::{ProgressLine, print_line};
 use crate::values::date::show_date_from_ms;
 
@@ -108,7 +108,7 @@ pub(crate) async fn list(session: &Session, args: &TrashList) -> Result<()> {
     let with_kinds = trash.map_ok(|trashed| async move { Ok((kind_of(session, &trashed).await?, trashed)) });
     let mut with_kinds = with_kinds.try_buffered(REQUESTS_AT_A_TIME);
     while let Some((kind, trashed)) = with_kinds.try_next().await? {
-        session.print(&as_json(&trashed, kind), || as_text(&trashed, kind))?;
+        session.print(&TrashedJson::new(&trashed, kind), || as_text(&trashed, kind))?;
     }
     Ok(())
 }
@@ -153,7 +153,7 @@ pub(crate) async fn empty(session: &Session, args: &TrashEmpty) -> Result<()> {
         if let Some((trashed, kind)) = removed {
             count += 1;
             progress.count_one();
-            session.print(&as_json(&trashed, kind), String::new)?;
+            session.print(&TrashedJson::new(&trashed, kind), String::new)?;
         }
     }
     drop(progress);
@@ -163,27 +163,16 @@ pub(crate) async fn empty(session: &Session, args: &TrashEmpty) -> Result<()> {
     if session.json { Ok(()) } else { print_line(&format!("{count} deleted for good")) }
 }
 
-#[derive(Serialize)]
-struct TrashedJson<'a> {
-    id: u64,
-    path: &'a str,
-    kind: &'static str,
-    chunks: Option<u32>,
-    deleted_ms: u64,
-    until_ms: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    holders: Option<&'a Vec<String>>,
-}
-
-fn as_json(trashed: &Trashed, kind: Kind) -> TrashedJson<'_> {
-    TrashedJson {
-        id: trashed.entry.id.raw(),
-        path: &trashed.path,
-        kind: kind_name(kind),
-        chunks: (kind == Kind::File).then_some(trashed.entry.chunk_count),
-        deleted_ms: trashed.deleted.raw(),
-        until_ms: trashed.until.raw(),
-        holders: (!trashed.holders.is_empty()).then_some(&trashed.holders),
+json_structs! {
+    struct TrashedJson<'a> from (trashed: &'a Trashed, kind: Kind) {
+        id: u64 = trashed.entry.id.raw(),
+        path: &'a str = &trashed.path,
+        kind: &'static str = kind_name(kind),
+        chunks: Option<u32> = (kind == Kind::File).then_some(trashed.entry.chunk_count),
+        deleted_ms: u64 = trashed.deleted.raw(),
+        until_ms: u64 = trashed.until.raw(),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        holders: Option<&'a Vec<String>> = (!trashed.holders.is_empty()).then_some(&trashed.holders),
     }
 }
 

@@ -9,7 +9,6 @@ use gfs_client::Server;
 use gfs_client::fs::{Admin, Cause, File, Gfs, VersionId, VersionRule};
 use gfs_client::record::Record;
 use gfs_proto::time::UnixMs;
-use serde::Serialize;
 
 use crate::args::Cat;
 use crate::cmd::namespace::trash;
@@ -19,6 +18,7 @@ use crate::copy::padding::ChunkEnds;
 use crate::exit::print_to_stderr;
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns, literal_paths};
+use crate::output::json::json_structs;
 use crate::output::print_json;
 
 /// Bytes to read from a replica at a time.
@@ -125,7 +125,7 @@ async fn print_records(session: &Session, file: &File, from: u64) -> Result<()> 
     let mut reader = file.record_reader(from);
     while let Some(record) = reader.next().await? {
         if session.json {
-            print_json(&record_as_json(&record))?;
+            print_json(&RecordJson::new(&record, std::str::from_utf8(&record.payload).ok()))?;
         } else {
             let mut out = std::io::stdout().lock();
             out.write_all(&record.payload)?;
@@ -139,25 +139,15 @@ async fn print_records(session: &Session, file: &File, from: u64) -> Result<()> 
     Ok(())
 }
 
-#[derive(Serialize)]
-struct RecordJson<'a> {
-    position: u64,
-    next: u64,
-    id: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    payload: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    payload_base64: Option<String>,
-}
-
-/// A record as JSON. Its payload is text if it is UTF-8, else base64.
-fn record_as_json(record: &Record) -> RecordJson<'_> {
-    let payload = std::str::from_utf8(&record.payload).ok();
-    RecordJson {
-        position: record.position,
-        next: record.next,
-        id: record.id.to_string(),
-        payload,
-        payload_base64: payload.is_none().then(|| STANDARD.encode(&record.payload)),
+json_structs! {
+    /// A record as JSON. Its payload is text if it is UTF-8, else base64.
+    struct RecordJson<'a> from (record: &Record, payload: Option<&'a str>) {
+        position: u64 = record.position,
+        next: u64 = record.next,
+        id: String = record.id.to_string(),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        payload: Option<&'a str> = payload,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        payload_base64: Option<String> = payload.is_none().then(|| STANDARD.encode(&record.payload)),
     }
 }

@@ -7,7 +7,6 @@ use anyhow::Result;
 use futures::{StreamExt, TryStreamExt, stream};
 use gfs_client::fs::{Attributes, Cause, FileVersion, VersionId};
 use gfs_proto::text::escape_controls;
-use serde::Serialize;
 
 use crate::args::Ls;
 use crate::connection::reachability::leader_probe;
@@ -17,6 +16,7 @@ use crate::files::entry_json::{fill_in_length, kind_name};
 use crate::files::for_each_path::{PathTally, for_each_path};
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::remote_path::{base_name, join_path, normalize_path};
+use crate::output::json::json_structs;
 use crate::output::results::FileResult;
 use crate::values::date::{show_date, to_unix_ms};
 use crate::values::retention::{protection_in_words, retention_as_json};
@@ -65,17 +65,19 @@ struct Listing<'a> {
     shows_paths: bool,
 }
 
-#[derive(Serialize)]
-struct VersionJson<'a> {
-    path: &'a str,
-    kind: &'static str,
-    version: String,
-    latest: bool,
-    bytes: Option<u64>,
-    modified_ms: u64,
-    old_since_ms: Option<u64>,
-    retention: Option<gfs_output::Retention>,
-    legal_hold: bool,
+json_structs! {
+    struct VersionJson<'a> from (path: &'a str, row: &Row) {
+        path: &'a str = path,
+        kind: &'static str = row.entry.as_ref().map_or("marker", |entry| kind_name(entry.kind)),
+        version: String = row.id.to_string(),
+        latest: bool = row.old_since.is_none(),
+        bytes: Option<u64> = row.entry.as_ref().and_then(|entry| entry.length),
+        modified_ms: u64 = to_unix_ms(row.modified),
+        old_since_ms: Option<u64> = row.old_since.map(to_unix_ms),
+        retention: Option<gfs_output::Retention> =
+            row.entry.as_ref().and_then(|entry| entry.retention).map(retention_as_json),
+        legal_hold: bool = row.entry.as_ref().is_some_and(|entry| entry.legal_hold == Some(true)),
+    }
 }
 
 impl Listing<'_> {
@@ -198,18 +200,7 @@ impl Listing<'_> {
         }
         let entry = row.entry.as_ref();
         let length = entry.and_then(|entry| entry.length);
-        let value = VersionJson {
-            path,
-            kind: entry.map_or("marker", |entry| kind_name(entry.kind)),
-            version: row.id.to_string(),
-            latest: row.old_since.is_none(),
-            bytes: length,
-            modified_ms: to_unix_ms(row.modified),
-            old_since_ms: row.old_since.map(to_unix_ms),
-            retention: entry.and_then(|entry| entry.retention).map(retention_as_json),
-            legal_hold: entry.is_some_and(|entry| entry.legal_hold == Some(true)),
-        };
-        self.session.print(&value, || {
+        self.session.print(&VersionJson::new(path, &row), || {
             let state = match (entry, row.old_since) {
                 (Some(_), None) => "current",
                 (Some(_), Some(_)) => "old",
