@@ -9,6 +9,7 @@ use gfs_client::Error;
 use gfs_proto::random::{Random, SystemRandom};
 use parking_lot::Mutex;
 use rustix::fs::{CWD, FlockOperation, Mode, OFlags, RenameFlags, flock, renameat_with};
+use tokio::io::AsyncWriteExt;
 
 const TEMPORARY_PREFIX: &str = ".gfs-get-";
 pub(crate) const PRIVATE_MODE: u32 = 0o600;
@@ -40,6 +41,14 @@ impl TemporaryFile {
         // This tells other runs that the file is not abandoned. Where there are no locks, they remove nothing.
         flock(&sink, FlockOperation::NonBlockingLockExclusive).ok();
         Ok((Self(path), tokio::fs::File::from_std(sink)))
+    }
+
+    /// Replaces `local` in one step by a new file with this mode and text.
+    pub(crate) async fn replace(local: &Path, mode: u32, text: &str) -> Result<()> {
+        let (temporary, mut sink) = Self::create(local, mode)?;
+        sink.write_all(text.as_bytes()).await?;
+        sink.flush().await?;
+        temporary.sync_and_rename(&sink, local, true).await
     }
 
     /// Syncs the file and renames it to `local`; only `force` replaces an existing file. Syncs first, so that the old

@@ -139,8 +139,5 @@ impl Site<'_> {
 
 /// Spares a later object of the same name.
 fn only(uid: Option<String>) -> DeleteParams {
-    DeleteParams {
-        preconditions: Some(Preconditions { uid, resource_version: None }),
-        ..DeleteParams::default()
-    }
+    DeleteParams::default().preconditions(Preconditions { uid, resource_version: None })
 }

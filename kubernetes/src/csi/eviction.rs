@@ -56,9 +56,8 @@ impl Evictions {
         for claim in pod.iter().flat_map(claims_that_need_eviction) {
             let bound = claims.get_opt(&claim).await?.and_then(|claim| claim.spec?.volume_name);
             if bound.is_some() && bound.as_deref() == volume {
-                let preconditions =
-                    Some(Preconditions { uid: Some(name.uid.clone()), resource_version: None });
-                let delete_options = Some(DeleteParams { preconditions, ..DeleteParams::default() });
+                let only_this = Preconditions { uid: Some(name.uid.clone()), resource_version: None };
+                let delete_options = Some(DeleteParams::default().preconditions(only_this));
                 pods.evict(&name.name, &EvictParams { delete_options, ..EvictParams::default() }).await?;
                 tracing::warn!(
                     namespace = name.namespace,

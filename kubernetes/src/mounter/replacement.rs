@@ -68,9 +68,9 @@ impl Topic for Mounters {
                     context.events.normal(&pod.object_ref(&()), "WaitsForVolumes", text).await;
                 }
                 Step::Delete => {
-                    let preconditions =
-                        Some(Preconditions { uid: pod.uid(), resource_version: pod.resource_version() });
-                    api.delete(&name, &DeleteParams { preconditions, ..DeleteParams::default() }).await?;
+                    let unchanged =
+                        Preconditions { uid: pod.uid(), resource_version: pod.resource_version() };
+                    api.delete(&name, &DeleteParams::default().preconditions(unchanged)).await?;
                     tracing::info!(pod = name, "replacing an outdated mounter");
                 }
             }

@@ -143,13 +143,8 @@ async fn save_bookmark(args: &Watch, events: &Events, saved: &mut Option<EventBo
     let Some(file) = args.bookmark.as_deref().filter(|_| saved.as_ref() != Some(&bookmark)) else {
         return Ok(());
     };
-    let write = async {
-        let (temporary, mut sink) = TemporaryFile::create(file, 0o666)?;
-        sink.write_all(format!("{bookmark}\n").as_bytes()).await?;
-        sink.flush().await?;
-        temporary.sync_and_rename(&sink, file, true).await
-    };
-    write.await.with_context(|| format!("can't save the bookmark in {}", file.display()))?;
+    let written = TemporaryFile::replace(file, 0o666, &format!("{bookmark}\n")).await;
+    written.with_context(|| format!("can't save the bookmark in {}", file.display()))?;
     *saved = Some(bookmark);
     Ok(())
 }

@@ -15,6 +15,7 @@ use super::stamps::Placing;
 use super::store::{CLOSED_MODE, path_in_store, remove_for_good};
 use crate::copy::policy::Pair;
 use crate::copy::tree::Directory;
+use crate::copy::tree::wanted::Wanted;
 use crate::exit::{IfFound, with_advice};
 
 const JOBS: u16 = 64;
@@ -107,17 +108,10 @@ impl Placement<'_> {
                 self.access.narrow(self.fs, name, &present).await?;
             }
             if Ownership::of(&present) != *wanted {
-                let changes = wanted
-                    .owner
-                    .or(present.owner.map(|_| 0))
-                    .into_iter()
-                    .fold(Changes::new().mode(wanted.mode), Changes::owner);
-                self.fs
-                    .change(
-                        present.id,
-                        wanted.group.or(present.group.map(|_| 0)).into_iter().fold(changes, Changes::group),
-                    )
-                    .await?;
+                let owner = wanted.owner.or(present.owner.map(|_| 0));
+                let group = wanted.group.or(present.group.map(|_| 0));
+                let changes = Wanted { owner, group, ..Wanted::with_mode(wanted.mode) }.to_changes();
+                self.fs.change(present.id, changes).await?;
             }
         }
         Ok(())

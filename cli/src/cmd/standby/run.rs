@@ -285,6 +285,10 @@ impl Copier<'_> {
         })
     }
 
+    async fn is_primary_down(&self, error: &anyhow::Error) -> bool {
+        exit::code_of(error) == exit::UNAVAILABLE && self.primary.exists("/").await.is_err()
+    }
+
     async fn publish_freshness(&self, standby: &Gfs, last: Option<&CompleteCopy>) -> Result<()> {
         let age_max: Duration =
             self.args.max_age.unwrap_or(self.args.every.saturating_mul(INTERVALS_UNTIL_OVERDUE));
@@ -310,12 +314,7 @@ impl Copier<'_> {
             let mut snapshots = Vec::new();
             for (number, path) in directories.iter().enumerate() {
                 match outgoing.take(path, number).await {
-                    Err(error)
-                        if exit::code_of(&error) == exit::UNAVAILABLE
-                            && self.primary.exists("/").await.is_err() =>
-                    {
-                        return Err(error);
-                    }
+                    Err(error) if self.is_primary_down(&error).await => return Err(error),
                     taken => snapshots.push(taken),
                 }
             }
@@ -364,12 +363,7 @@ impl Copier<'_> {
                 }
                 Err(_) if self.stop.is_cancelled() => return Err(Interrupted.into()),
                 // Each further directory would wait for its timeouts, too.
-                Err(error)
-                    if exit::code_of(&error) == exit::UNAVAILABLE
-                        && self.primary.exists("/").await.is_err() =>
-                {
-                    return Err(error);
-                }
+                Err(error) if self.is_primary_down(&error).await => return Err(error),
                 Err(error) => {
                     print_to_stderr(&format!(
                         "gfs: no new copy of {}: {}",

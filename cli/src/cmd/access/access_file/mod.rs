@@ -76,10 +76,7 @@ async fn write_private(path: &Path, text: &str) -> Result<()> {
     if std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
         return Err(usage_error("it is not a regular file: name another one, or leave out --output"));
     }
-    let (temporary, mut sink) = TemporaryFile::create(path, 0o600)?;
-    sink.write_all(text.as_bytes()).await?;
-    sink.flush().await?;
-    temporary.sync_and_rename(&sink, path, true).await
+    TemporaryFile::replace(path, 0o600, text).await
 }
 
 /// Checks a file against the cluster, and changes nothing. `root` is the directory of the buckets.

@@ -249,27 +249,20 @@ impl ClusterPlan {
         let data = if role == Role::Chunkserver { Directories::escape(&data) } else { data.into_os_string() };
         let mut arguments: Vec<OsString> =
             vec![command.into(), "--data".into(), data, "--listen".into(), address.clone().into()];
-        let mut add = |text: &str| arguments.push(text.into());
+        let mut add = |words: &[&str]| arguments.extend(words.iter().map(OsString::from));
         match role {
-            Role::Chunkserver => {
-                add("--masters");
-                add(&self.master_addresses().join(","));
-            }
+            Role::Chunkserver => add(&["--masters", &self.master_addresses().join(",")]),
             Role::Master if index == 0 && !self.has_cluster(dir) => {
-                add("--bootstrap");
-                add("--chunk-size");
-                add(&self.chunk_bytes.to_string());
+                add(&["--bootstrap", "--chunk-size", &self.chunk_bytes.to_string()]);
                 // A file can't have more replicas than there are chunkservers.
                 if (1..REPLICATION_DEFAULT).contains(&self.chunkservers.into()) {
-                    add("--replication");
-                    add(&self.chunkservers.to_string());
+                    add(&["--replication", &self.chunkservers.to_string()]);
                 }
             }
             Role::Master | Role::Shadow | Role::Gateway => {
-                add("--join");
-                add(&self.master_addresses().join(","));
+                add(&["--join", &self.master_addresses().join(",")]);
                 if role == Role::Shadow {
-                    add("--shadow");
+                    add(&["--shadow"]);
                 }
             }
         }
