@@ -54,7 +54,6 @@ pub(crate) async fn save(
     if component == VOLUME {
         new.metadata.labels.get_or_insert_default().insert(TOKEN_LABEL.to_owned(), "true".to_owned());
     }
-
     protect_from_pruning(&mut new);
     let entries = data.iter().map(|(key, value)| ((*key).to_owned(), ByteString(value.as_bytes().to_vec())));
     new.data = (!data.is_empty()).then(|| entries.collect());

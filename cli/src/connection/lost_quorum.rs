@@ -9,7 +9,7 @@ use gfs_proto::pb::{FindingChange, FindingChangesRequest};
 
 use super::quorum_advice::{TIMEOUT, ask_each_for_leader, lost_quorum_advice, nets_of, voters_in};
 use crate::config::CommandSettings;
-use crate::exit::{self};
+use crate::exit;
 
 /// Pause before each look. A working cluster has answered the command before the first one.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -15,7 +15,7 @@ use gfs_proto::pb::LeaderRequest;
 use gfs_proto::{Environment, Error};
 
 use crate::config::CommandSettings;
-use crate::exit::{self};
+use crate::exit;
 
 /// Time for a master to answer.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
@@ -87,7 +87,6 @@ pub(crate) async fn find_missing_masters(tokens: &TokenSource, masters: &[String
             "no master answers at {masters}: check the addresses, and start the masters{here}"
         ));
     };
-
     lost_quorum_advice(&ask_each_for_leader(&nets, &voters).await)
 }
 

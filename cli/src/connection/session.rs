@@ -74,7 +74,6 @@ impl Session {
         args: &Args,
     ) -> Result<()> {
         let outcome = command(&self, args).await;
-
         command_trace::end(outcome.as_ref().err());
         let explained = async {
             match outcome {

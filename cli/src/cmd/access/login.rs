@@ -8,7 +8,7 @@ use gfs_client::fs::{AccessMode, Gfs, Identity, Token, User, UserKind};
 use gfs_client::tokens;
 
 use crate::args::{Login, Logout, Plain, TopSettings};
-use crate::cmd::access::user_and_invite;
+use crate::cmd::access::user_and_invite::{self, UserJson};
 use crate::config::CommandSettings;
 use crate::connection::master_certificate;
 use crate::connection::session::Session;

@@ -9,7 +9,6 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use gfs_client::fs::{ErrorKind, Event, EventBookmark, EventKind, Events, Kind};
 use gfs_proto::text::escape_controls;
-use tokio::io::AsyncWriteExt;
 
 use crate::args::Watch;
 use crate::connection::session::Session;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use gfs_client::fs::{At, Attributes, Cause, Changes, ErrorKind, Gfs, ObjectLock, Versioning};
+use gfs_client::fs::{At, Attributes, Cause, ErrorKind, Gfs, ObjectLock, Versioning};
 use tokio_util::sync::CancellationToken;
 
 use super::access::Access;

@@ -117,7 +117,6 @@ impl Store<'_> {
     pub(super) async fn copy(&self, name: &str) -> Result<Option<CompleteCopy>> {
         let directory = self.0.attributes(path_in_store(&format!("copies/{name}"))).await.if_found()?;
         let found = directory.zip(self.read(&format!("copies/{name}/manifest.json")).await?);
-
         Ok(found.map(|(directory, manifest)| CompleteCopy {
             name: name.to_owned(),
             manifest,

@@ -21,7 +21,6 @@ use gfs_client::fs::{ErrorKind, Gfs, Lock};
 use gfs_proto::path::FilePath;
 use gfs_proto::text::{count_of, escape_controls};
 use serde::Serialize;
-use tokio::io::AsyncWriteExt;
 
 use self::cluster::Cluster;
 use self::description::Description;
