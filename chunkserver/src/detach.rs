@@ -35,7 +35,7 @@ pub fn detach_directory(directory: &Path) -> Result<()> {
     });
     given_back.map_err(|error| {
         Error::unavailable(format!(
-            "{}: the disk was detached, but the directory's owner may not be able to access it: {error}",
+            "{}: the disk was detached, but its new files could not be given to the directory's owner, who may be unable to access them: {error}",
             directory.display()
         ))
     })

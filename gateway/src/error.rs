@@ -91,7 +91,7 @@ pub(crate) fn to_s3_error(error: impl Into<gfs_client::fs::Error>) -> S3Error {
             custom_error(
                 "KeyIsDirectory",
                 StatusCode::CONFLICT,
-                "keys are paths here: the objects `a` and `a/b` can't exist at the same time",
+                "gfs stores keys as file paths, so the objects `a` and `a/b` can't exist at the same time",
             )
         }
         Cause::CrossesVolumes { .. } => key_is_in_volume("another volume than its bucket"),
@@ -168,7 +168,7 @@ pub(crate) fn no_such_key() -> S3Error {
 
 pub(crate) fn key_is_in_volume(volume: &str) -> S3Error {
     let text = format!(
-        "the key lies in {volume}, where this bucket can only be read: use a gateway for which the volume is a bucket \
+        "the key lies in {volume}, and this gateway can't write to a volume inside a bucket: use a gateway for which the volume is a bucket \
          or holds the buckets (`gfs gateway --root`)"
     );
     custom_error("KeyIsInVolume", StatusCode::FORBIDDEN, text)

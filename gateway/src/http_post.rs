@@ -155,7 +155,7 @@ impl HttpTarget {
     pub fn with_headers(mut self, list: &str) -> Result<Self, PostError> {
         for (index, entry) in list.split(',').enumerate().filter(|(_, entry)| !entry.trim().is_empty()) {
             self.address.extra_headers.push(parse_header(entry).ok_or_else(|| PostError {
-                what: format!("entry {} is not a header that can be set", index + 1),
+                what: format!("entry {} of the list is not an HTTP header that can be set", index + 1),
                 step: "write NAME=VALUE,NAME=VALUE, with %2C for a comma in a value",
             })?);
         }

@@ -45,7 +45,7 @@ impl ObjectMetadata {
     pub async fn store(self, fs: &Gfs, file: &Attributes) -> Result<()> {
         let (Self { content_type, tags }, old) = (self, Self::of(file));
         let tags = validate_tags(tags.into_iter().collect(), OBJECT_TAGS_MAX).map_err(|error| {
-            Cause::bad_argument(error.message().unwrap_or("these tags are invalid").to_owned())
+            Cause::bad_argument(error.message().unwrap_or("the tags are too many or too long").to_owned())
         })?;
         if content_type != old.content_type {
             let is_header = content_type.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());

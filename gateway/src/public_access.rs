@@ -50,7 +50,7 @@ pub enum PolicyError {
     #[error("{0}")]
     Unsupported(String),
     #[error(
-        "the bucket's public access block forbids this: `aws s3api delete-public-access-block` removes it"
+        "the bucket's public access block forbids making it public: `aws s3api delete-public-access-block` removes the block"
     )]
     Blocked,
 }
@@ -125,7 +125,7 @@ async fn find_lender(fs: &Gfs, target: Target<'_>) -> Result<Option<String>, Pol
     let user = known_users(fs).await?.into_iter().find(|user| user.uid == owner);
     user.map(|user| Some(user.name)).ok_or_else(|| {
         PolicyError::Malformed(format!(
-            "an Allow grants the permissions of the bucket's owner, but no user has the uid {owner}: \
+            "an Allow statement grants the permissions of the bucket's owner, but no user has the uid {owner}: \
              `gfs user add NAME --uid {owner}` adds one, `gfs chown root {}` changes the owner",
             target.path
         ))
@@ -170,7 +170,7 @@ fn check_can_be_published(target: Target<'_>, old: Option<&BucketPolicy>) -> Res
     let off = if was_hidden { format!(" `gfs set {path} public=off`") } else { String::new() };
     let and = if chmod.is_empty() || off.is_empty() { "" } else { " and" };
     Err(PolicyError::Malformed(format!(
-        "the mode {:o} hides the bucket from others, and so from the public: `gfs chmod 755 {path}` opens it, also to \
+        "the mode {:o} hides the bucket from other users, and so from the public: `gfs chmod 755 {path}` opens it to the public and to \
          all users. To publish it only through S3, run{chmod}{and}{off} first",
         directory.mode
     )))

@@ -53,7 +53,9 @@ pub async fn check_reach(fs: &Gfs, root: &str, path: &str) -> Result<()> {
             return Err(outside());
         }
         if is_bucket && has_deny(fs, entry.id).await? {
-            return Err(refusal("the policy of this bucket has a Deny, which may apply to the root key"));
+            return Err(refusal(
+                "the policy of this bucket has a Deny statement, which may apply to the root key",
+            ));
         }
     }
     Ok(())

@@ -69,8 +69,9 @@ pub(crate) async fn save(
 pub(crate) async fn read(client: &Client, release: &Release, name: &str) -> Result<Option<Secret>> {
     let secret = release.api::<Secret>(client).get_opt(name).await?;
     if secret.as_ref().is_some_and(|secret| !release.owns(&secret.metadata)) {
-        let problem = format!("the Secret {name} lacks the labels of this release");
-        return Err(Error::unusable(problem, "recreate it under another name, because gfs needs this name"));
+        let problem =
+            format!("the Secret {name} lacks the labels of this Helm release, so gfs did not create it");
+        return Err(Error::unusable(problem, "gfs needs this name, so move your Secret to another name"));
     }
     Ok(secret)
 }

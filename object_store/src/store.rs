@@ -49,8 +49,10 @@ impl ObjectStore for GfsStore {
             }
             PutMode::Create => write.only_new().parents().changes(changes_for(&options.attributes)?),
             PutMode::Update(seen) => {
-                let e_tag =
-                    seen.e_tag.as_deref().ok_or_else(|| generic("an update needs the object's e_tag"))?;
+                let e_tag = seen
+                    .e_tag
+                    .as_deref()
+                    .ok_or_else(|| generic("PutMode::Update needs the object's e_tag, but none was given"))?;
                 // Set even without attributes: the new file would keep those of the old one.
                 let encoded = attributes::encode(&options.attributes)?;
                 write.if_unchanged(parse_e_tag(e_tag).map_err(conflict)?).extended(EXTENDED, encoded)
@@ -345,8 +347,11 @@ async fn get_from_file(
 async fn read_attributes(store: &GfsStore, file: &File, location: &Path) -> Result<Attributes> {
     let extended = store.fs.extended(file.id()).await.map_err(|error| convert_read_error(error, location))?;
     let Some(stored) = extended.get(EXTENDED) else { return Ok(Attributes::new()) };
-    attributes::decode(stored)
-        .map_err(|error| generic(format!("{location}: remove its damaged attribute {EXTENDED}: {error}")))
+    attributes::decode(stored).map_err(|error| {
+        generic(format!(
+            "{location}: its extended attribute {EXTENDED} is damaged ({error}): remove that attribute"
+        ))
+    })
 }
 
 /// The bytes of a range that is within the file.
@@ -396,7 +401,9 @@ fn meta_of(file: &fs::Attributes, location: Path, size: u64) -> ObjectMeta {
 }
 
 async fn meta_of_open_file(file: &File, location: &Path) -> Result<ObjectMeta> {
-    let seen = file.seen().ok_or_else(|| generic(format!("{location} was opened without its attributes")))?;
+    let seen = file
+        .seen()
+        .ok_or_else(|| generic(format!("internal error: {location} was opened without its attributes")))?;
     let size = match exact_length(seen) {
         Some(length) => length,
         None => file.len().await.map_err(|error| convert_read_error(error, location))?,

@@ -60,7 +60,9 @@ impl MultipartUpload for Upload {
         // The object would have zeros in the place of these parts.
         let unwritten = self.unwritten_parts.load(Ordering::SeqCst);
         if unwritten > 0 {
-            return Err(generic(format!("{location} lacks {unwritten} of its parts: await them, or abort")));
+            return Err(generic(format!(
+                "{location} lacks {unwritten} of its parts, so the upload can't be completed: await all parts first, or abort the upload"
+            )));
         }
         let file = self.file.take().ok_or_else(|| already_ended(location))?;
         let stored = file.finish().await.map_err(|error| convert_error(error, location))?;

@@ -49,10 +49,10 @@ impl Source {
         } else if block_crcs.len() != length.div_ceil(BLOCK_BYTES) as usize {
             "the number of checksums does not match its length"
         } else if requests.len() > CODED_REQUESTS_MAX {
-            "it has too many request ids"
+            "it remembers more recent write requests than its shards can store"
         } else if requests.end() > u64::from(*length) {
             // The store would refuse this content, so the chunk could never be turned back.
-            "a recorded request result lies past the end of the chunk"
+            "the chunk's metadata lists a write that lies past the end of the chunk: the metadata is damaged, or gfs has a bug"
         } else {
             return Ok(());
         };

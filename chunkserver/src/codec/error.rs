@@ -18,7 +18,9 @@ pub enum CodecError {
     #[error("shard {shard} does not match its SHA-256")]
     BadHash { shard: ShardHandle },
     /// The caller has passed the wrong number, indexes or lengths of shards.
-    #[error("the given shards don't match the erasure code")]
+    #[error(
+        "erasure coding was given shards whose number, indexes or lengths don't match the erasure code; this is a bug in gfs"
+    )]
     WrongShards,
 }
 

@@ -182,7 +182,9 @@ impl<'a, H: Handler> Guard<'a, H> {
         let allowed = self.check_sender(frame)?;
         // Only the leader's orders make shards. Any chunkserver may send a `Draft`, which could plant one.
         if allowed.is_ok() && frame.head.handle.is_shard() && frame.head.kind != Kind::Read {
-            return Ok(Err(Error::bad_argument("shards are read-only: this request would write one")));
+            return Ok(Err(Error::bad_argument(
+                "this request would write to an erasure-coded shard, but shards are read-only",
+            )));
         }
         Ok(allowed)
     }
@@ -191,7 +193,9 @@ impl<'a, H: Handler> Guard<'a, H> {
         let mode = self.handler.gate().mode();
         if mode != Mode::Closed {
             if self.is_misdirected {
-                return Err(io::Error::other("the connection is meant for another server"));
+                return Err(io::Error::other(
+                    "the connection is meant for another server: the caller has an outdated address for that server",
+                ));
             }
             if mode == Mode::Prepared {
                 self.note_credentials(frame);

@@ -315,7 +315,9 @@ impl<H: Handler> DataPlane<H> {
             request.verify = true;
             plan = self.plan_read(frame, &request).await?;
         }
-        let plan = plan.ok_or_else(|| Error::internal("a verified read returned no byte range to send"))?;
+        let plan = plan.ok_or_else(|| {
+            Error::internal("a checksum-verified read produced no data to send to the client")
+        })?;
         fault::try_reach("data::before_read_answer").await?;
         Ok(Answer::for_read(frame.head.request, &request, plan).with_permits(held))
     }
@@ -540,7 +542,10 @@ impl PeerState {
         if let Some(slot) = self.signs.end_request(request) {
             self.queue_answer(answer.with_permits([slot])).await;
         } else if let Some(logged) = &self.logged {
-            logged.note_answer(&Frame::failed(request, &Error::unavailable("the disk hung")));
+            logged.note_answer(&Frame::failed(
+                request,
+                &Error::unavailable("the request failed because the chunkserver's disk stopped responding"),
+            ));
         }
     }
 

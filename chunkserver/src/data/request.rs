@@ -113,7 +113,7 @@ fn parse_data_id(bytes: &[u8]) -> Result<Option<DataId>> {
     if bytes.is_empty() {
         return Ok(None);
     }
-    DataId::from_slice(bytes).map(Some).ok_or_else(|| Error::bad_argument("the data id has the wrong length"))
+    DataId::from_slice(bytes).map(Some).ok_or_else(|| Error::bad_argument("the id of the uploaded data in a write request has the wrong length; this is a bug in the sender"))
 }
 
 fn parse_durability(raw: i32) -> Result<pb::Durability> {
@@ -225,7 +225,7 @@ pub(super) fn parse_read(frame: &Frame) -> Result<ReadRequest> {
 pub(super) fn parse_expected_shard(frame: &Frame) -> Result<ExpectedShard> {
     let meta: pb::ReadMeta = frame.meta()?;
     let description = DescriptionHash::from_slice(&meta.description_hash)
-        .ok_or_else(|| Error::bad_argument("a shard read must include the hash of the shard's metadata"))?;
+        .ok_or_else(|| Error::bad_argument("a request to read a shard must include the hash of the shard's metadata; this is a bug in the sender"))?;
     Ok(ExpectedShard { description, header_crcs: meta.header_crcs })
 }
 

@@ -64,7 +64,8 @@ impl Answer {
     pub(super) fn for_read(request: u64, read: &ReadRequest, plan: ReadPlan) -> Self {
         let length = plan.length();
         if length > read.length {
-            let error = Error::internal("the answer to a read is longer than the requested range");
+            let error =
+                Error::internal("the chunkserver prepared more data for a read than the client requested");
             return Self::failed(request, &error);
         }
         let meta = pb::ReadReplyMeta { committed_length: plan.committed_length, sealed: plan.sealed };

@@ -139,7 +139,7 @@ impl Handler for Fake {
         let no_buffer = PushBuffer::new(Environment::real().clock, 0);
         self.read(request, &no_buffer)
             .await?
-            .ok_or_else(|| Error::internal("a verified read returned no byte range to send"))
+            .ok_or_else(|| Error::internal("a checksum-verified read produced no data to send to the client"))
     }
     async fn committed_position(&self, _: ChunkHandle, _: ChunkVersion) -> Result<pb::CommittedReplyMeta> {
         self.questions.fetch_add(1, Ordering::Relaxed);

@@ -95,12 +95,12 @@ impl Groups {
         // for ever.
         if volume.has_newer_access.load(Ordering::Relaxed) {
             return Err(Error::unavailable(
-                "can't fetch the changed access settings: the root group's masters do not answer",
+                "can't fetch the cluster's changed security settings: the masters (of the root group, if there are volumes) do not answer",
             ));
         }
         if root.gate.mode() == Mode::Closed && root.gate.pass_check().is_none() {
             return Err(Error::unavailable(
-                "can't fetch the key for chunk access tokens: the root group's masters do not answer",
+                "can't fetch the key that verifies clients' chunk access tokens: the masters (of the root group, if there are volumes) do not answer",
             ));
         }
         Ok(())

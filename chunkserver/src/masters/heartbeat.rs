@@ -424,7 +424,9 @@ impl MasterConnection {
         fault::try_reach("heartbeat::registered").await?;
         if !reply.outdated.is_empty() {
             self.info.groups.mark_directories_outdated(&reply.outdated)?;
-            return Err(Error::unavailable("this server found outdated replicas, and must register again"));
+            return Err(Error::unavailable(
+                "the master reported that a data directory of this chunkserver is outdated, so the chunkserver must register again",
+            ));
         }
         self.accepted_stamp_count.store(stamped, Ordering::Relaxed);
         if is_registered {
@@ -463,7 +465,9 @@ impl MasterConnection {
         let reported = {
             let progress = self.progress.lock();
             if progress.epoch() != Some(epoch) {
-                return Err(Error::unavailable("this master has not registered the server's restart yet"));
+                return Err(Error::unavailable(
+                    "this chunkserver must register with the master again before it can send heartbeats",
+                ));
             }
             progress.reported()
         };

@@ -65,7 +65,7 @@ impl Groups {
         for directory in outdated {
             let ids = Uuid::from_slice(&directory.uuid).zip(Uuid::from_slice(&directory.stamp));
             let (uuid, stamp) = ids.ok_or_else(|| {
-                Error::bad_argument("the master's answer names an outdated data directory by an invalid id")
+                Error::bad_argument("the master reported a data directory of this chunkserver as outdated, but gave an invalid id for it")
             })?;
             let chunks = blocking(|| self.root.store.mark_directory_outdated(uuid, stamp))
                 .map_err(|error| self.root.to_wire_error(&error))?;

@@ -232,7 +232,7 @@ impl Replica {
     ) -> Result<Participation, Error> {
         if grant.members.iter().all(|member| member.server != us) || grant.primary().is_none() {
             return Err(Error::bad_argument(format!(
-                "{handle}: replica list lacks this server or a primary"
+                "the master's list of replicas for chunk {handle} lacks this chunkserver or names no primary replica"
             )));
         }
         match held {

@@ -180,7 +180,9 @@ impl Primary {
         // Guard given_up_repeated: the client has said that it won't repeat this request, so its result was
         // forgotten. A delayed duplicate must be refused, not executed as a new request.
         if recorded.given_up {
-            return Err(Error::bad_argument(format!("request {id} was given up by its client")));
+            return Err(Error::bad_argument(format!(
+                "request {id} was given up by its client, which no longer waits for it, so it is not executed"
+            )));
         }
         // Guard ids_not_content: request ids are stored with the content, so this primary also knows the
         // requests that earlier primaries have applied.
@@ -207,8 +209,11 @@ impl Primary {
             return Err(Error::NotPrimary { handle, version });
         }
         if !self.failed.is_empty() {
-            let undecided =
-                || Error::Busy { what: format!("the primary of {handle} (another replica does not answer)") };
+            let undecided = || Error::Busy {
+                what: format!(
+                    "a write to another replica of chunk {handle} has failed, so the chunk's primary replica"
+                ),
+            };
             return Err(self.certain_failure_error(handle).unwrap_or_else(undecided));
         }
         if self.missing.len() >= OPEN_MAX {
@@ -222,9 +227,9 @@ impl Primary {
         let record_max = self.chunk_bytes.record_bytes_max();
         match kind {
             MutationKind::Sync => Ok(Decision::Ordered(without_data(kind))),
-            MutationKind::Write if !fits(offset) => {
-                Err(Error::bad_argument("the write goes past the end of the chunk"))
-            }
+            MutationKind::Write if !fits(offset) => Err(Error::bad_argument(
+                "the write goes past the end of the chunk; this is a bug in the sender",
+            )),
             // Guard extension_overwrites: another client has written these bytes. The answer waits for their commit.
             MutationKind::Write if only_extends && offset + length <= end.length => {
                 Ok(Decision::Known(Outcome { offset, serial: end.serial }))
@@ -232,9 +237,11 @@ impl Primary {
             // A sealed chunk still accepts writes at an offset. The seal only ends appends, which continue in
             // the next chunk.
             MutationKind::Write if room => Ok(Decision::Ordered(order(kind, offset, Some(id)))),
-            MutationKind::Write => {
-                Err(Error::Busy { what: format!("{handle} has too many recent writes to track, so it") })
-            }
+            MutationKind::Write => Err(Error::Busy {
+                what: format!(
+                    "chunk {handle} has received more recent writes than it can keep track of, so it"
+                ),
+            }),
             MutationKind::Append if length > record_max => {
                 Err(Error::TooLarge { what: "record".into(), size: length.into(), limit: record_max.into() })
             }
@@ -243,9 +250,9 @@ impl Primary {
                 None if room && fits(end.length) => Ok(Decision::Ordered(order(kind, end.length, Some(id)))),
                 None => Ok(Decision::Seal(without_data(MutationKind::Seal))),
             },
-            MutationKind::Seal | MutationKind::Unspecified => {
-                Err(Error::bad_argument("clients can't send this kind of write operation"))
-            }
+            MutationKind::Seal | MutationKind::Unspecified => Err(Error::bad_argument(
+                "the request asks for a kind of write operation that only chunkservers may use; this is a bug in the sender",
+            )),
         }
     }
 

@@ -62,7 +62,9 @@ impl Chunkserver {
                 Ok(TakenPart { handle, kept: ChunkPosition::default(), ticket: None })
             }),
             pb::BulkRole::Unspecified => {
-                return Err(Error::bad_argument("the request names no replica role"));
+                return Err(Error::bad_argument(
+                    "the master's request does not say which role this chunkserver has for the chunks, such as keeping or copying them",
+                ));
             }
         };
         let mut taken = Vec::new();
@@ -123,7 +125,8 @@ impl Chunkserver {
     }
 
     async fn fetch_kept(&self, order: &pb::TakePartRequest) -> Result<BTreeMap<u64, pb::KeptContent>> {
-        let source = order.source.as_ref().ok_or_else(|| Error::bad_argument("no source server is given"))?;
+        let source =
+            order.source.as_ref().ok_or_else(|| Error::bad_argument("no server to copy from is given"))?;
         let (cluster, grants) = (self.identity()?.0.to_string(), order.grants.clone());
         let request = pb::FetchKeptRequest { cluster, server: source.server, grants };
         let mut client = self.peer_client(&Peer::from(source))?.bulk_grants();

@@ -320,7 +320,7 @@ pub(super) fn parse_version(raw: u64) -> Result<ChunkVersion> {
 /// Refuses the handle of a shard, which no grant or copy may empty or fill.
 pub(super) fn parse_chunk_handle(raw: u64) -> Result<ChunkHandle> {
     let handle = Some(ChunkHandle::from_raw(raw)).filter(|handle| !handle.is_shard());
-    handle.ok_or_else(|| Error::bad_argument("this request needs the handle of a chunk, not of a shard"))
+    handle.ok_or_else(|| Error::bad_argument("the request names an erasure-coded shard where a whole chunk is needed; this is a bug in the sender"))
 }
 
 pub(crate) fn parse_grant(request: &pb::StoreVersionRequest) -> Result<Grant> {

@@ -73,7 +73,8 @@ impl Chunkserver {
     pub(crate) async fn prefetch(&self, order: pb::PrefetchRequest) -> Result<pb::PrefetchReply> {
         self.check_order_and_note_term(order.head.clone())?;
         let handle = super::grant::parse_chunk_handle(order.handle)?;
-        let source = order.source.as_ref().ok_or_else(|| Error::bad_argument("no source server is given"))?;
+        let source =
+            order.source.as_ref().ok_or_else(|| Error::bad_argument("no server to copy from is given"))?;
         let outline = Outline::new(order.outline.clone(), whole_blocks(order.length));
         let relatives: Vec<_> = order.relatives.iter().copied().map(ChunkHandle::from_raw).collect();
         let prefetched =

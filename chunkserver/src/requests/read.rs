@@ -75,7 +75,12 @@ impl Chunkserver {
                 break;
             }
         }
-        Err(Error::Busy { what: format!("the range of {} that is still being written", chunk.handle) })
+        Err(Error::Busy {
+            what: format!(
+                "the requested bytes of chunk {} are still being written, so the chunk",
+                chunk.handle
+            ),
+        })
     }
 
     /// Runs `read` under the chunk's lock. Unless it is quick, the other tasks are moved off this thread first.
@@ -179,7 +184,9 @@ impl Chunkserver {
 
     pub(super) fn plan_fetch(&self, request: &ReadRequest, end: ChunkPosition) -> Result<ReadPlan> {
         let parts = self.plan_parts(&ReadRequest { verify: true, ..*request })?;
-        let parts = parts.ok_or_else(|| Error::internal("a verified read returned no byte range to send"))?;
+        let parts = parts.ok_or_else(|| {
+            Error::internal("a checksum-verified read produced no data to send to the client")
+        })?;
         Ok(ReadPlan { committed_length: end.length, sealed: end.sealed, parts })
     }
 

@@ -135,7 +135,11 @@ impl Chunkserver {
         };
         let result = running.wait_for(Option::is_some).await;
         let result = result.ok().and_then(|result| result.clone());
-        result.unwrap_or_else(|| Err(Error::unavailable("the task that synchronizes replicas was aborted")))
+        result.unwrap_or_else(|| {
+            Err(Error::unavailable(
+                "the background task that synchronizes this chunk's replicas stopped before it finished",
+            ))
+        })
     }
 
     async fn reconcile_members(
@@ -220,7 +224,11 @@ impl Chunkserver {
             }
             // Guard gap_overwritten: a member with another content would replace its own bytes of the block.
             if let Some(block) = gaps.iter().next().filter(|_| *is_gap_in_doubt) {
-                return Err(Error::Unreadable { handle, block, cause: "no other replica has it".into() });
+                return Err(Error::Unreadable {
+                    handle,
+                    block,
+                    cause: "no other replica is known to have the same content in this block".into(),
+                });
             }
             fault::try_reach("reconcile::agreed").await?;
             let agreed = ContentSource { adopted: chosen.held.adopted, serial: chosen.held.end.serial };
@@ -397,10 +405,10 @@ impl Chunkserver {
             adopted => Origin::Adopted(adopted),
         };
         let content =
-            request.content.ok_or_else(|| Error::bad_argument("the replica sync request has no content"))?;
+            request.content.ok_or_else(|| Error::bad_argument("the request to synchronize a replica does not describe the content that the replica should have; this is a bug in the sender"))?;
         let primary = request
             .primary
-            .ok_or_else(|| Error::bad_argument("the replica sync request names no primary"))?;
+            .ok_or_else(|| Error::bad_argument("the request to synchronize a replica names no primary replica to copy from; this is a bug in the sender"))?;
         let primary = Peer::from(&primary);
         let rate = request.copy_bytes_per_second;
         let committed = request.committed;
@@ -447,7 +455,12 @@ impl Chunkserver {
             }
             // An adoption for an older version doesn't block this one, even if it still waits for its source.
             if state.adopting >= Some(version) {
-                return Err(Error::Busy { what: format!("{} is being resynchronized, so it", chunk.handle) });
+                return Err(Error::Busy {
+                    what: format!(
+                        "the replica of chunk {} is being resynchronized with the other replicas, so it",
+                        chunk.handle
+                    ),
+                });
             }
             let adoption =
                 self.store.begin_adoption_with(chunk.handle, version, content, origin, plan.known.clone());

@@ -117,7 +117,7 @@ impl Chunkserver {
         if payload.length() != order.length {
             let (found, named) = (payload.length(), order.length);
             return Err(Error::bad_argument(format!(
-                "the payload has {found} bytes, but the request says {named}"
+                "the data of a write has {found} bytes, but the write request announces {named}"
             )));
         }
         let WriteRequest { version, first_unacked, durability, .. } = *asked;
@@ -362,7 +362,10 @@ impl Chunkserver {
         };
         let waited = timeout(request.timeout, in_time).await;
         let missing = |_| {
-            Error::unavailable(format!("{}: a write before {} has not arrived", chunk.handle, request.serial))
+            Error::unavailable(format!(
+                "chunk {}: can't apply write {} on this replica, because an earlier write has not arrived in time",
+                chunk.handle, request.serial
+            ))
         };
         if let Some(ticket) = waited.map_err(missing)?? {
             let durable = self.wait_as_disk_call(chunk.handle, ticket).await?;
@@ -401,7 +404,7 @@ impl Chunkserver {
         if payload.length() != order.length {
             let (found, named) = (payload.length(), order.length);
             return Err(Error::bad_argument(format!(
-                "the payload has {found} bytes, but the primary's request says {named}"
+                "the data of a write has {found} bytes, but the request from the primary replica announces {named}"
             )));
         }
         let mutation = to_store_mutation(version, &order, &payload, first_unacked, durability.into());

@@ -107,7 +107,11 @@ impl Chunk {
         }
         match self.members.lock().as_ref().filter(|known| known.version == version) {
             Some(known) if known.uuids.is_empty() || known.uuids.contains(&server) => Ok(()),
-            Some(_) => Err(Error::Denied { what: format!("{handle}: the caller holds no current replica") }),
+            Some(_) => Err(Error::Denied {
+                what: format!(
+                    "the chunkserver that sent this request holds no current replica of chunk {handle}"
+                ),
+            }),
             None => Err(Error::NotPrimary { handle, version }),
         }
     }

@@ -45,7 +45,9 @@ impl CopiesInProgress {
         if is_first {
             Ok(CopyInProgress(self, copy))
         } else {
-            Err(Error::Busy { what: format!("new copy {copy}") })
+            Err(Error::Busy {
+                what: format!("chunk {copy} is already being created as a copy of another chunk, so it"),
+            })
         }
     }
 }

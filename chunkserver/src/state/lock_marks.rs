@@ -72,7 +72,7 @@ impl Chunkserver {
         if fence.is_valid(self.now()) && self.lock_marks.lock().allows(mark) {
             return Ok(());
         }
-        Err(Error::Busy { what: "this client's locks are not confirmed yet, so the chunkserver".to_owned() })
+        Err(Error::Busy { what: "the masters have not yet confirmed that this client still holds its locks, so the chunkserver".to_owned() })
     }
 }
 

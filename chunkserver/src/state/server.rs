@@ -225,7 +225,10 @@ impl Chunkserver {
             return Ok(());
         }
         let owner = Group::of_id(handle.raw());
-        Err(Error::bad_argument(format!("{handle} belongs to {owner}, not to {}", self.group)))
+        Err(Error::bad_argument(format!(
+            "the request for chunk {handle} went to the wrong metadata volume: the chunk belongs to {owner}, not to {}",
+            self.group
+        )))
     }
 
     /// A range with all replicas that this group [owns](Self::owns). That of the root group includes the others.
@@ -293,7 +296,7 @@ impl Chunkserver {
 
     /// Checks that an order is meant for this server and comes from the newest leader. Remembers the order's term.
     pub(crate) fn check_order_and_note_term(&self, head: Option<pb::OrderHead>) -> Result<ServerId> {
-        let head = head.ok_or_else(|| Error::bad_argument("the master's request has no header"))?;
+        let head = head.ok_or_else(|| Error::bad_argument("the master's request lacks the header that names its cluster and recipient; this is a bug in the sender"))?;
         let us = self.check_recipient(&head.cluster, head.server)?;
         let term = gfs_proto::id::Term::from_raw(head.term);
         let mut fence = self.fence.lock();

@@ -195,7 +195,9 @@ impl Log {
         while queue.durable < sequence {
             self.shared.check_running(&queue)?;
             if self.inline_writer.is_some() && queue.entries.is_empty() {
-                return Err(Error::Busy { what: "the write-ahead log, which lacks an expected record," });
+                return Err(Error::Busy {
+                    what: "a write that is being waited for has not reached the write-ahead log, so the log",
+                });
             }
             self.wait_or_write(&self.shared.progress, &mut queue)?;
         }
@@ -391,7 +393,9 @@ impl Writer {
                 return Err(error.clone());
             }
             if self.inline {
-                return Err(Error::Busy { what: "the write-ahead log, which has no free segment," });
+                return Err(Error::Busy {
+                    what: "the chunkserver's write-ahead log has no free segment file, so it",
+                });
             }
             self.shared.work.wait(&mut queue);
         };

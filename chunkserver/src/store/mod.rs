@@ -204,8 +204,9 @@ impl Store {
         }
         let disk = &self.inner.disks[index];
         let made = disk.files.create_directory(&paths::pack_directory(&disk.directory));
-        made.and_then(|()| disk.files.sync_directory(&disk.directory))
-            .map_err(|error| Error::failed(&disk.directory, "making the directory of packs", &error))?;
+        made.and_then(|()| disk.files.sync_directory(&disk.directory)).map_err(|error| {
+            Error::failed(&disk.directory, "creating the directory for pack files of small chunks", &error)
+        })?;
         identity.allows_packs = true;
         identity.save(&*disk.files, &disk.directory)?;
         self.inner.identities.lock()[at].1.allows_packs = true;

@@ -217,7 +217,8 @@ async fn a_shard_takes_only_reads_that_name_its_description() {
     assert!(matches!(unnamed, Err(Error::BadArgument { .. })), "{unnamed:?}");
 
     let (links, peer) = (&coded.cluster.links, coded.cluster.peer(2));
-    let refusal = Error::bad_argument("shards are read-only: this request would write one");
+    let refusal =
+        Error::bad_argument("this request would write to an erasure-coded shard, but shards are read-only");
     let draft = Payload::new(0, Bytes::from_static(b"planted"));
     assert_eq!(links.store_draft(peer, &[], shard_of(3), &draft, TIMEOUT).await, Err(refusal.clone()));
     let range = Range { handle: shard_of(2), ..range_at(0, 10) };

@@ -64,7 +64,7 @@ pub(crate) struct Log {
 fn parse_log_duration(text: &str) -> Result<Duration, String> {
     let duration = parse_duration(text)?;
     if duration.is_zero() || duration > LOG_CHANGE_MAX {
-        return Err("write more than 0s and at most 24h; RUST_LOG sets a filter that lasts".to_owned());
+        return Err("the time must be more than 0s and at most 24h; to set a permanent log filter, use the variable RUST_LOG".to_owned());
     }
     Ok(duration)
 }

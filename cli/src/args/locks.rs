@@ -74,7 +74,7 @@ fn parse_session(text: &str) -> Result<ClientId, String> {
     let number = text.strip_prefix('k').unwrap_or(text).parse();
     number
         .map(ClientId::from_raw)
-        .map_err(|_| format!("{text:?} is no session: `gfs locks` shows them, as in k12"))
+        .map_err(|_| format!("{text:?} is not a session id: write one as `gfs locks` shows it, such as k12"))
 }
 
 #[cfg(test)]

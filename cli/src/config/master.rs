@@ -123,7 +123,7 @@ fn begin_volume(
         None if has_started => Vec::new(),
         None => {
             return Err(usage_error(format!(
-                "a volume needs its root group{}: add --invited, or --masters HOST:PORT,.. if the cluster is unsecured",
+                "a volume needs the addresses of its root group{}: add --invited, or --masters HOST:PORT,.. if the cluster is unsecured",
                 invitation::describe_missing_file(&invitation)
             )));
         }

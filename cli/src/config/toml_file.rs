@@ -144,7 +144,9 @@ impl SettingsFile {
                 own = Some(section);
             } else if !ProgramKind::ALL.iter().any(|other| other.section() == name) {
                 let sections = ProgramKind::ALL.map(ProgramKind::section).join(", ");
-                let what = format!("there is no section {name}, only {sections}; most files need none");
+                let what = format!(
+                    "there is no section {name}, only {sections}; most settings files need no section at all"
+                );
                 return Err(file.error_at_line(line, &what));
             }
         }
@@ -291,8 +293,7 @@ pub(crate) fn decode_utf8_or_utf16(file: &[u8]) -> Result<String, String> {
             let line = line_number_at(bytes, error.valid_up_to());
             format!("line {line} is not UTF-8: save the file as UTF-8")
         }),
-        EncodedText::Utf16(units) => {
-            String::from_utf16(&units).map_err(|_| "damaged UTF-16: save the file as UTF-8".to_owned())
-        }
+        EncodedText::Utf16(units) => String::from_utf16(&units)
+            .map_err(|_| "the file is not valid UTF-16: save the file as UTF-8".to_owned()),
     }
 }

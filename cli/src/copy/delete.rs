@@ -67,7 +67,10 @@ impl Run {
             self.policy.record_concurrent_change(&Place::default());
         }
         allowed?;
-        ensure!(survey.is_plan_complete(), "there is too much to delete for one run: run the command again");
+        ensure!(
+            survey.is_plan_complete(),
+            "there is too much to delete for one run: run the command again to delete the rest"
+        );
         Ok(())
     }
 
@@ -239,7 +242,10 @@ impl Visit<'_> {
         let is_postponed = run.settings.deletion.is_some_and(|deletion| !deletion.comes_first)
             && self.selection == Selection::All;
         if let Some(source) = successor.filter(|_| is_postponed) {
-            ensure!(is_all, "a directory with this name in the target has excluded entries: remove it");
+            ensure!(
+                is_all,
+                "the target has a directory with this name, which can't be replaced because it contains excluded entries: remove it"
+            );
             run.postponed
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1))
                 .ok();

@@ -95,7 +95,7 @@ impl Run {
             other => {
                 let other = other.as_ref().map_or("another one".into(), |other| format!("{other:?}"));
                 bail!(
-                    "the target's file system can't tell this name from {other}: rename or exclude one of them"
+                    "the target's file system can't tell this name from {other}, for example because it ignores case: rename or exclude one of them"
                 )
             }
         }

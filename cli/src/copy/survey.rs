@@ -161,7 +161,11 @@ impl Survey {
             "nothing was deleted or copied: the source lacks {extra} of the target's {} {unit}",
             kept + extra
         );
-        Err(error_with_advice(exit::USAGE, what, "check both paths; deleting over half needs --delete-most"))
+        Err(error_with_advice(
+            exit::USAGE,
+            what,
+            "check both paths; to delete more than half of the target, add --delete-most",
+        ))
     }
 }
 

@@ -39,7 +39,7 @@ impl Directories {
         }
         directories.push(name);
         if directories.iter().any(Vec::is_empty) {
-            return Err("a directory is missing: write DIR,DIR without spaces");
+            return Err("a directory is missing from the list: write DIR,DIR without spaces");
         }
         Ok(Self(directories.into_iter().map(|name| OsString::from_vec(name).into()).collect()))
     }

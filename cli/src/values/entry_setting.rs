@@ -119,7 +119,11 @@ pub(crate) fn parse_code(value: &str) -> Result<Code, String> {
 }
 
 fn parse_racks(value: &str) -> Result<u32, String> {
-    value.trim().parse().map_err(|_| format!("{value:?} is not valid: write how many racks may be lost"))
+    value.trim().parse().map_err(|_| {
+        format!(
+            "{value:?} is not valid: write the number of racks that may fail without data becoming unreadable"
+        )
+    })
 }
 
 /// S3 counts whole days, in a signed number of 32 bits.

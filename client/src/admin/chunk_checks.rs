@@ -48,7 +48,8 @@ impl MasterGroup {
     pub(crate) async fn chunk_pieces(&self, request: pb::InspectChunkRequest) -> Result<ChunkPieces> {
         let reply = self.ask_leader(self.timeout(), rpc!(inspect_chunk(request))).await?;
         self.observe_rev(reply.rev);
-        let chunk = reply.chunk.ok_or_else(|| Error::internal("a master's answer lacks the chunk"))?;
+        let chunk =
+            reply.chunk.ok_or_else(|| Error::internal("a master's answer lacks the requested chunk"))?;
         let mut shards = vec![None; chunk.replicas.len().saturating_sub(reply.shards.len())];
         shards.extend(reply.shards.into_iter().map(Some));
         Ok(ChunkPieces {

@@ -136,8 +136,9 @@ impl MasterGroup {
         let reply = self.ask_upgraded_leader(rpc!(servers.list(pb::ListServersRequest {}))).await?;
         self.observe_rev(reply.rev);
         let listed = |server: pb::ListedServer| {
-            let status =
-                server.status.ok_or_else(|| Error::internal("a master's answer lacks a server's status"))?;
+            let status = server.status.ok_or_else(|| {
+                Error::internal("a master's answer lacks the status of the requested chunkserver")
+            })?;
             let release = Some(server.release).filter(|release| !release.is_empty());
             let drain = server.drains.then_some(Drain { chunks_left: server.chunks_left });
             let maintenance = server.maintenance_ms.map(Duration::from_millis);

@@ -347,7 +347,7 @@ impl MasterGroup {
             (Some(version), Some(_)) if hold => Ok(version),
             (_, Some(error)) => Err(error),
             (None, None) => Err(Error::NotUpgraded {
-                what: "all masters are too old to hold the cluster version: upgrade one, then try again"
+                what: "all masters run a release that is too old to hold the cluster version at its current value: upgrade one master, then try again"
                     .to_owned(),
             }),
         }

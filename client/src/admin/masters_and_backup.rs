@@ -81,7 +81,11 @@ impl MasterGroup {
         let status = self.cluster_status().await?;
         let others = status.masters.iter().filter(|master| master.voter && master.address != status.leader);
         let nearest = others.filter_map(|master| Some((master.lag?, master.id))).min();
-        let (_, id) = nearest.ok_or_else(|| Error::bad_argument("no other master can become leader now"))?;
+        let (_, id) = nearest.ok_or_else(|| {
+            Error::bad_argument(
+                "can't hand over leadership: no other voting master is responding; see `gfs master list`",
+            )
+        })?;
         Ok(id)
     }
 

@@ -298,7 +298,11 @@ impl Lease {
             .iter()
             .find(|replica| replica.id.raw() == lease.primary)
             .map(Server::to_peer)
-            .ok_or_else(|| Error::internal("a lease's primary is not among its replicas"))?;
+            .ok_or_else(|| {
+                Error::internal(
+                    "a master named a primary server for a chunk that is not among the chunk's replicas",
+                )
+            })?;
         let handle = ChunkHandle::from_raw(lease.handle);
         let version = ChunkVersion::from_raw(lease.version);
         let ends = asked_at.plus(Duration::from_millis(lease.remaining_ms));

@@ -312,7 +312,7 @@ async fn read_from_one_replica(
                 Error::Unreadable {
                     handle: *handle,
                     block: *block,
-                    cause: "a server with a replica is down".into(),
+                    cause: "the block is damaged on the replicas that could be read, and a server with another replica is down".into(),
                 }
             } else {
                 error
@@ -419,7 +419,7 @@ async fn read_from_replica(
     let there = reply.committed_length.saturating_sub(piece.within).min(piece.length);
     if reply.committed_length < known || reply.bytes.len() < there as usize {
         return Err(Error::unavailable(format!(
-            "{} on {} returned {} bytes at {}, its committed length is {}",
+            "chunk {} on chunkserver {} returned too little data: {} bytes at offset {}, with a committed length of {}",
             location.handle,
             replica.id,
             reply.bytes.len(),

@@ -77,7 +77,8 @@ pub(crate) async fn connect_and_log_in(
         Ok(core)
     };
     logged_in.await.map_err(|error| {
-        let file = file_of(&net, &candidates).map(|file| format!("the token is from {}", file.display()));
+        let file =
+            file_of(&net, &candidates).map(|file| format!("the token was read from {}", file.display()));
         explain(error, &[Vec::from_iter(file), candidates.problems.clone()].concat())
     })
 }
@@ -135,7 +136,7 @@ impl Current {
     }
     fn token(&self) -> Result<Token> {
         let token = self.saved.clone().or_else(|| self.net.token());
-        token.ok_or_else(|| Error::internal("a connection has lost its token"))
+        token.ok_or_else(|| Error::internal("the client no longer has the token that it connected with"))
     }
 }
 
@@ -334,7 +335,11 @@ async fn identify(core: &Core, saved: &Token) -> Result<pb::IdentifyReply> {
 }
 
 async fn save(file: Option<&Path>, new: &Token) -> Result<(), String> {
-    let (file, new) = (file.ok_or("the token was not loaded from a file")?.to_owned(), new.clone());
+    let (file, new) = (
+        file.ok_or("the token was not loaded from a file, so there is no file to save the updated token in")?
+            .to_owned(),
+        new.clone(),
+    );
     let update = move || tokens::update(&file, &new).map_err(|error| format!("{}: {error}", file.display()));
     tokio::task::spawn_blocking(update).await.map_err(|error| error.to_string())?
 }

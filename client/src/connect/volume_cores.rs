@@ -35,10 +35,10 @@ impl Core {
         // Guard unknown_volume: after "not found", a mount drops unsaved writes, and a mirror deletes its copies.
         let volume = self.volumes.find(group).ok_or_else(|| Error::VolumeUnavailable {
             volume: format!("number {}", group.number()),
-            why: "the root group does not list it: see `gfs volume list`".to_owned(),
+            why: "the root group of masters does not list this volume: see `gfs volume list`".to_owned(),
         })?;
         if !volume.state.is_in_tree() {
-            return Err(Error::NotFound { what: format!("the volume {}, which was removed,", volume.path) });
+            return Err(Error::NotFound { what: format!("the volume {} (it was removed)", volume.path) });
         }
         self.volume_cores.find(&volume).map_or_else(|| self.add_core(&volume), Ok)
     }

@@ -79,7 +79,10 @@ impl OpenFile {
         }
         crossed.unwrap_or_else(|_| {
             mark_in_doubt();
-            let last = format!("can't write a record across a chunk boundary of file {}", self.id());
+            let last = format!(
+                "can't write a record across a chunk boundary of file {}: the write did not finish in time",
+                self.id()
+            );
             Err(Error::DeadlineExceeded { waited_ms: CROSSING_MS_MAX, last })
         })
     }

@@ -159,7 +159,7 @@ pub(crate) async fn read_full_piece(
     }
     if file.chunk_count() <= piece.index.next().raw() {
         return Err(Error::NotFound {
-            what: format!("the end of file {}, which was truncated meanwhile", file.id),
+            what: format!("the requested part of file {} (the file was truncated during the read)", file.id),
         });
     }
     let mut whole = BytesMut::from(bytes);

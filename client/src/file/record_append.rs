@@ -139,7 +139,12 @@ impl OpenFile {
                     index = index.min(ChunkIndex::from_raw(self.state.chunk_count().saturating_sub(1)));
                 }
                 AppendOutcome::Reopened => {
-                    return Err(Error::Busy { what: format!("the end of file {}", self.id()) });
+                    return Err(Error::Busy {
+                        what: format!(
+                            "other clients keep truncating file {} during this append, so the file",
+                            self.id()
+                        ),
+                    });
                 }
             }
         }

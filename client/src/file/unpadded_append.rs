@@ -144,7 +144,9 @@ impl OpenFile {
     }
 
     fn end_is_busy(&self) -> Error {
-        Error::Busy { what: format!("other clients keep writing there, so the end of file {}", self.id()) }
+        Error::Busy {
+            what: format!("other clients keep writing at the end of file {}, so the file", self.id()),
+        }
     }
 
     /// One attempt. `None` if the end of the file is elsewhere by now.

@@ -42,7 +42,9 @@ impl OpenFile {
             return if data.is_empty() {
                 Ok(())
             } else {
-                Err(Error::bad_argument("the offset is too large"))
+                Err(Error::bad_argument(
+                    "the offset is too large: the end of the write would exceed the largest possible file size",
+                ))
             };
         };
         let (index, within) = self.locate_offset(offset)?;
@@ -669,7 +671,7 @@ pub(crate) async fn sync_written_chunks(file: &OpenFile) -> Result<()> {
         // Fail, and keep the chunk marked as unsynced, so that the next flush fails too.
         if grant.may_have_lost_writes_since(&written.since) {
             let last = format!(
-                "{}: all replicas lost power, and an operator accepted one that may lack written data",
+                "chunk {}: data written earlier may be lost: all replicas lost power, and an operator accepted a replica that may lack that data",
                 grant.handle
             );
             return Err(Error::DeadlineExceeded { waited_ms: 0, last });

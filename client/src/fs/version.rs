@@ -24,7 +24,7 @@ impl Version {
     pub(super) fn condition(self) -> Result<Condition> {
         if self.change == 0 {
             // Older masters report the change counter as 0, and in a condition 0 would mean "any version".
-            let what = "the masters are too old for conditional changes: upgrade the masters";
+            let what = "the masters are too old for conditional changes (those that require an entry to be unchanged): upgrade the masters";
             return Err(Cause::NotUpgraded { what: what.to_owned() }.into());
         }
         Ok(Condition(gfs_types::pb::Condition { id: self.id.raw(), change: self.change }))

@@ -243,7 +243,7 @@ impl<T> Joined<GroupAnswer<T>> {
     pub(crate) async fn outcome_of_change(self) -> Grouped<T> {
         self.outcome().await.unwrap_or_else(|| {
             mark_in_doubt();
-            let what = "the runtime that sent this call has shut down: the outcome is unknown";
+            let what = "the async runtime that sent this call has shut down, so it is unknown whether the call took effect";
             Grouped::Answered(Err(Error::unavailable(what)))
         })
     }

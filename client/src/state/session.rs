@@ -234,7 +234,9 @@ impl Sessions {
             self.check_fence()?;
             if self.has_locks() {
                 deadline
-                    .pause(&Error::unavailable("the session that holds this client's locks gets no answer"))
+                    .pause(&Error::unavailable(
+                        "the masters do not answer for the session that holds this client's locks",
+                    ))
                     .await?;
                 continue;
             }
@@ -246,7 +248,9 @@ impl Sessions {
             }
             if opened > 0 {
                 // Each session costs the masters memory: open few, and with pauses.
-                let over = Error::unavailable("a newly opened session with the masters ended at once");
+                let over = Error::unavailable(
+                    "the client opened a new session with the masters, but that session ended at once",
+                );
                 if opened > REOPEN_MAX {
                     return Err(deadline.deadline_error(&over));
                 }
@@ -447,7 +451,8 @@ pub(crate) async fn acquire_within<T>(
     let waited = clock.moment().since(began);
     let turn = turn.map_err(|_| Error::DeadlineExceeded {
         waited_ms: u64::try_from(waited.as_millis()).unwrap_or(u64::MAX),
-        last: "an earlier call, which must end first, is still waiting for an answer".to_owned(),
+        last: "this call has to wait for an earlier call of the same client, which has not been answered yet"
+            .to_owned(),
     })?;
     Ok((turn, timeout.saturating_sub(waited)))
 }

@@ -45,7 +45,11 @@ impl Core {
         F: Future<Output = Result<T>>,
     {
         let mut backoff = self.backoff();
-        let stale = || Error::unavailable("no master has sent the newest list of volumes");
+        let stale = || {
+            Error::unavailable(
+                "the client needs the newest list of metadata volumes, but no master has sent it",
+            )
+        };
         for round in 0..NEWER_LISTS_MAX {
             match call().await {
                 Err(Error::HasVolumes {}) => {}

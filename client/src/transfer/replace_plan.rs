@@ -195,9 +195,9 @@ impl<'a> StorePlan<'a> {
         let path = self.at.to_string();
         match old.kind {
             Kind::File if self.at.id().is_none() => Ok(()),
-            Kind::File => {
-                Err(Error::bad_argument(format!("{path} is an id: to replace a file, give its path")))
-            }
+            Kind::File => Err(Error::bad_argument(format!(
+                "{path} names a file by its id: to replace a file, give its path"
+            ))),
             Kind::Directory => Err(Error::IsADirectory { path }),
             Kind::Symlink | Kind::Fifo | Kind::Socket | Kind::CharacterDevice | Kind::BlockDevice => {
                 Err(Error::bad_argument(format!("{path} is not a regular file")))

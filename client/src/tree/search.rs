@@ -96,7 +96,10 @@ impl Core {
         match top.strip_suffix(path) {
             Some("") => Ok("/".into()),
             Some(start) => Ok(start.into()),
-            None => Err(Error::internal(format!("a search found {} at the wrong path {path}", self.group))),
+            None => Err(Error::internal(format!(
+                "a search reached {} at the path {path}, which is not where that volume is attached",
+                self.group
+            ))),
         }
     }
 }

@@ -70,7 +70,9 @@ pub fn validate(new: &NewKey) -> Result<()> {
                 .map_err(|refusal| Cause::bad_argument(refusal.to_string()))?;
         }
         None if grants.is_empty() || grants.len() > GRANTS_MAX => {
-            return refuse(format!("a key needs 1 to {GRANTS_MAX} rights"));
+            return refuse(format!(
+                "a key needs 1 to {GRANTS_MAX} rights, each of which allows it to read, write or manage one path"
+            ));
         }
         None => {}
     }
@@ -87,7 +89,9 @@ pub fn validate(new: &NewKey) -> Result<()> {
 }
 
 fn needs_user() -> Cause {
-    Cause::bad_argument("only the key of a user can expire with-user: give it a user, or a date")
+    Cause::bad_argument(
+        "only the key of a user can have the expiry `with-user`: give the key a user, or an expiry date",
+    )
 }
 
 /// Makes a key with these rights.
@@ -233,7 +237,7 @@ async fn find_ordinary_user(fs: &Gfs, name: &str) -> Result<KeyUser> {
     }
     if user.directory.is_some() {
         let what = format!(
-            "{name} is confined to a directory, and can have no keys: make one with paths, and without this user"
+            "{name} is confined to a directory, and can have no keys: create a key without a user, and limit it to the paths that it needs"
         );
         return Err(Cause::bad_argument(what).into());
     }

@@ -392,12 +392,12 @@ impl RequestContext {
         if !matches!(operation.need, Need::Manage | Need::ReadPolicy) {
             return s3_error!(
                 AccessDenied,
-                "the access key lacks the right {action} here: `gfs key list` shows its rights"
+                "the access key lacks the right {action} for this bucket or object: `gfs key list` shows its rights"
             );
         }
         s3_error!(
             AccessDenied,
-            "the access key does not manage this bucket: `gfs key create --manage PATH` makes one that does. If it has \
+            "the access key does not manage this bucket: `gfs key create --manage PATH` makes one that does. If the key has \
              a user, that user must own the bucket. A key with a policy needs {action}"
         )
     }

@@ -174,8 +174,8 @@ fn signed_values(headers: &HeaderMap) -> S3Result<BTreeMap<String, String>> {
 pub(crate) fn not_covered(what: &str) -> S3Error {
     s3_error!(
         InvalidRequest,
-        "a signature of version 2 is not accepted for {what}. Please use AWS4-HMAC-SHA256: in boto3 with \
-         Config(signature_version=\"s3v4\"), or with another region, such as AWS_DEFAULT_REGION=gfs"
+        "a request with {what} can't be signed with signature version 2. Please use AWS4-HMAC-SHA256 (version 4): in boto3, set \
+         Config(signature_version=\"s3v4\"), or set another region, such as AWS_DEFAULT_REGION=gfs"
     )
 }
 

@@ -43,9 +43,12 @@ impl SignedHeaders {
             Some(_) => parameter("X-Amz-SignedHeaders"),
             None => names_in_authorization(headers),
         };
-        names
-            .map(Self)
-            .ok_or_else(|| s3_error!(AccessDenied, "the request must have one signature of version 4"))
+        names.map(Self).ok_or_else(|| {
+            s3_error!(
+                AccessDenied,
+                "the request must have exactly one signature, made with AWS Signature Version 4"
+            )
+        })
     }
 
     pub(crate) fn of_names<'a>(names: impl Iterator<Item = &'a str>) -> Self {

@@ -135,7 +135,7 @@ impl Turn {
         let gateway = self.shared.users.gateway_for(self.lifecycle.user.as_ref()).await.map_err(|error| {
             let reason = error.message().unwrap_or_default();
             Stop::Stalled(format!(
-                "can't act for the user who has stored the rules; store them again: {reason}"
+                "the lifecycle rules can't run with the rights of the user who stored them ({reason}): store the rules again"
             ))
         })?;
         if self.stored.runs.position == Position::Uploads {

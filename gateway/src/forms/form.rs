@@ -80,7 +80,10 @@ impl Form {
         let key = fields.value("key").ok_or_else(|| late_field("key"))?;
         // Without a key, the upload would be a `CreateBucket`. An input without a file has an empty name.
         if key.is_empty() || key.ends_with('/') {
-            return Err(s3_error!(InvalidArgument, "the key is empty or ends with a slash: choose a file"));
+            return Err(s3_error!(
+                InvalidArgument,
+                "the form's key is empty or ends with a slash: choose a file to upload, or put a file name into the field `key`"
+            ));
         }
         let mut lengths = 0..=PUT_BYTES_MAX;
         let signature = FormSignature::of(&fields)?;

@@ -83,8 +83,9 @@ impl IncomingBody {
             let Some(mut body) = self.body.take() else { return Ok(None) };
             self.is_waiting = false;
             let frame = tokio::time::timeout(SILENCE_MAX, body.frame()).await;
-            let frame =
-                frame.map_err(|_| Error::new(ErrorKind::TimedOut, "the client has stopped sending"))?;
+            let frame = frame.map_err(|_| {
+                Error::new(ErrorKind::TimedOut, "the client has stopped sending the body of its request")
+            })?;
             let Some(frame) = frame.transpose().map_err(Error::other)? else {
                 // If the connection is lost, the body can end as if it were complete.
                 return match self.left {

@@ -198,12 +198,15 @@ pub(crate) fn classify<B>(request: &Request<B>) -> S3Result<RequestKind> {
         ));
     }
     if begins_with(AUTHORIZATION, "aws ") {
-        return Err(not_covered("the header Authorization"));
+        return Err(not_covered("an Authorization header"));
     }
     // Guard cors_of_strangers: s3s would take this request as unsigned, but it counts as signed for CORS.
     let mut signatures = request.headers().get_all(AUTHORIZATION).iter();
     if signatures.next().is_some_and(|first| first.to_str().is_err()) || signatures.next().is_some() {
-        return Err(s3_error!(AccessDenied, "the request must have one signature of version 4"));
+        return Err(s3_error!(
+            AccessDenied,
+            "the request must have exactly one signature, made with AWS Signature Version 4"
+        ));
     }
     let mut kind = RequestKind::Ordinary;
     for (name, value) in parameters_of(request.uri()) {

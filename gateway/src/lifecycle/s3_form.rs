@@ -149,7 +149,10 @@ impl Filter {
         match and.prefix {
             Some(prefix) if prefix.starts_with(self.prefix()) => self.prefix = Some(prefix),
             Some(prefix) if !self.prefix().starts_with(&prefix) => {
-                return Err(s3_error!(MalformedXML, "a filter has two prefixes that exclude each other"));
+                return Err(s3_error!(
+                    MalformedXML,
+                    "a rule's filter has two prefixes that no key can match at the same time"
+                ));
             }
             Some(_) | None => {}
         }

@@ -81,7 +81,10 @@ impl Gateway {
         for name in wanted.webhooks() {
             queues.open(bucket, &name).await.map_err(|error| {
                 if error.kind() == ErrorKind::Unsupported {
-                    s3_error!(NotImplemented, "notifications are not possible yet: {error}")
+                    s3_error!(
+                        NotImplemented,
+                        "this cluster can't send notifications until it is upgraded: {error}"
+                    )
                 } else if error.kind() == ErrorKind::InvalidInput {
                     s3_error!(InvalidArgument, "{error}")
                 } else {

@@ -74,7 +74,7 @@ pub(crate) fn parse(text: &str, subject: Subject<'_>) -> Result<Policy> {
     let statements: Vec<Statement> = numbered.collect::<Result<_>>()?;
     if statements.iter().flat_map(patterns_of).map(Pattern::slow_tokens).sum::<usize>() > SLOW_TOKENS_MAX {
         return Err(Malformed(format!(
-            "the policy is too complex: more than {SLOW_TOKENS_MAX} `?`, variables and adjacent strings follow a `*`"
+            "the policy is too complex: in its patterns, more than {SLOW_TOKENS_MAX} elements (each `?`, each variable, and the text next to them) come after a `*`. Use simpler patterns"
         )));
     }
     Ok(Policy { statements, users: BTreeMap::new() })
@@ -236,8 +236,11 @@ fn parse_principals(json: &Json, keys: &mut Vec<String>) -> Result<Principals> {
 fn parse_action(text: &str) -> Result<Actions> {
     let lower = text.to_ascii_lowercase();
     let name = if lower == "*" { Some("*") } else { lower.strip_prefix("s3:") };
-    let name = name
-        .ok_or_else(|| Unsupported(format!("the action {text:?} is not supported, only s3:..; remove it")))?;
+    let name = name.ok_or_else(|| {
+        Unsupported(format!(
+            "the action {text:?} is not supported, because it does not begin with s3: (remove it)"
+        ))
+    })?;
     let pattern = parse_pattern(name, Wildcards::On)?;
     let named = NAMES.iter().filter(|(_, name)| pattern.matches(&name.to_ascii_lowercase(), None));
     let actions = named.fold(Actions::NONE, |all, (action, _)| all.and((*action).into()));
@@ -334,7 +337,7 @@ fn check_deny_can_apply(
                 .find(|(key, _)| *key == condition.key)
                 .map_or("", |(_, name)| name);
             return Err(Malformed(format!(
-                "the Deny of {text:?} never applies, because these requests have no {key}: give the action a statement \
+                "the Deny of {text:?} never applies, because these requests have no condition key {key}: give the action a statement \
                  of its own"
             )));
         }

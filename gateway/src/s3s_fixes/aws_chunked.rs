@@ -46,7 +46,7 @@ impl ChunkSplitter {
                 ParserState::Line(mut line) => {
                     let end = bytes.iter().position(|byte| *byte == b'\n').map_or(bytes.len(), |end| end + 1);
                     if line.len() + end > LINE_BYTES_MAX {
-                        return Err("a chunk begins with a line that is too long");
+                        return Err("a chunk of the aws-chunked body begins with a line that is too long");
                     }
                     line.extend_from_slice(&bytes[..end]);
                     bytes.advance(end);

@@ -148,7 +148,9 @@ impl ObjectStore {
             return Ok(bucket.id.into());
         }
         let key = path.strip_prefix(bucket_path.as_str()).and_then(|rest| rest.strip_prefix('/'));
-        let mut names = key.ok_or_else(|| Cause::internal("a path is outside of its bucket"))?.split('/');
+        let mut names = key
+            .ok_or_else(|| Cause::internal("the gateway has built a path that lies outside of its bucket"))?
+            .split('/');
         let last = names.next_back().unwrap_or_default();
         let (mut directory, mut is_staged) = (bucket.id, false);
         for name in names {

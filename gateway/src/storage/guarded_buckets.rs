@@ -172,7 +172,7 @@ fn refuse_if(is_behind_deny: Result<bool>) -> S3Result<()> {
     match is_behind_deny.map_err(to_s3_error)? {
         true => Err(s3_error!(
             AccessDenied,
-            "a symbolic link leads into a bucket whose policy has a Deny: use that bucket"
+            "a symbolic link leads into a bucket whose policy has a Deny statement: access the object through that bucket instead"
         )),
         false => Ok(()),
     }

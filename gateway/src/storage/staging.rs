@@ -175,8 +175,12 @@ impl ObjectStore {
     /// The id of the place. A user can change links after the place was chosen by its path. So this checks, by ids,
     /// that the user may write in a directory below it that has the same quotas.
     async fn verified_place(&self, staging: &Staging, bucket: EntryId) -> S3Result<EntryId> {
-        let changed =
-            || s3_error!(ServiceUnavailable, "the directories of this key have changed meanwhile: try again");
+        let changed = || {
+            s3_error!(
+                ServiceUnavailable,
+                "the parent directories of this key have changed during the upload: try again"
+            )
+        };
         let convert =
             |error: Error| if failed_with!(error, NotFound) { changed() } else { to_s3_error(error) };
         let place = match staging.is_in_bucket() {
@@ -224,7 +228,10 @@ impl ObjectStore {
         let private = Changes::new().mode(0o700).owner(user.uid).group(user.gid);
         let private = find_or_make(fs, shared.id, &format!("{USER_PREFIX}{}", user.uid), private).await?;
         if private.owner != Some(user.uid) {
-            let what = format!("{} belongs to another user: remove it", self.uploads_path(&staging.place));
+            let what = format!(
+                "{}, the directory for your unfinished uploads, belongs to another user: have it removed",
+                self.uploads_path(&staging.place)
+            );
             return Err(Cause::Denied { what }.into());
         }
         Ok(())
@@ -292,6 +299,6 @@ async fn find_or_make(fs: &Gfs, parent: EntryId, name: &str, changes: Changes) -
     };
     let found = Some(found?).filter(Attributes::is_directory);
     found.ok_or_else(|| {
-        Cause::Denied { what: format!("{name} in this bucket is not a directory: remove it") }.into()
+        Cause::Denied { what: format!("{name} in this bucket is not a directory, but the gateway needs this name for unfinished uploads: remove it") }.into()
     })
 }

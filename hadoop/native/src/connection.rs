@@ -51,7 +51,9 @@ pub(crate) async fn connect(mut arguments: Arguments) -> Result<Reply> {
 fn token_source(arguments: &mut Arguments) -> Result<TokenSource> {
     let (token, file) = (arguments.text()?, arguments.text()?);
     if Token::parse(&file).is_ok() {
-        return Err(Failure::other("fs.gfs.token.file is set to a token: save it in a file, and name that"));
+        return Err(Failure::other(
+            "fs.gfs.token.file is set to a token, but must be a path: save the token in a file, and give the path of that file",
+        ));
     }
     if !token.is_empty() {
         let damaged = |cause| Failure::other(format!("Hadoop's credentials have no usable token: {cause}"));

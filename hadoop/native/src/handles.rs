@@ -21,15 +21,27 @@ pub(crate) enum Object {
 
 impl Object {
     pub(crate) fn connection(&self) -> Result<&Gfs> {
-        if let Self::Connection(fs) = self { Ok(fs) } else { Err(Failure::bug("not a connection")) }
+        if let Self::Connection(fs) = self {
+            Ok(fs)
+        } else {
+            Err(Failure::bug("the handle is not a connection"))
+        }
     }
 
     pub(crate) fn input(&self) -> Result<&Input> {
-        if let Self::Input(input) = self { Ok(input) } else { Err(Failure::bug("not an input stream")) }
+        if let Self::Input(input) = self {
+            Ok(input)
+        } else {
+            Err(Failure::bug("the handle is not an input stream"))
+        }
     }
 
     pub(crate) fn output(&self) -> Result<&Mutex<Output>> {
-        if let Self::Output(output) = self { Ok(output) } else { Err(Failure::bug("not an output stream")) }
+        if let Self::Output(output) = self {
+            Ok(output)
+        } else {
+            Err(Failure::bug("the handle is not an output stream"))
+        }
     }
 }
 

@@ -18,12 +18,14 @@ impl Arguments {
     }
 
     pub(crate) fn number<T: TryFrom<i64>>(&mut self) -> Result<T> {
-        self.optional()?.ok_or_else(|| Failure::bug("a number is missing"))
+        self.optional()?.ok_or_else(|| Failure::bug("a call from Java lacks a numeric argument"))
     }
 
     pub(crate) fn optional<T: TryFrom<i64>>(&mut self) -> Result<Option<T>> {
         let number = self.0.try_get_i64().map_err(Failure::bug)?;
-        let parse = || T::try_from(number).map_err(|_| Failure::other(format!("{number} is out of range")));
+        let parse = || {
+            T::try_from(number).map_err(|_| Failure::other(format!("the argument {number} is out of range")))
+        };
         (number != -1).then(parse).transpose()
     }
 

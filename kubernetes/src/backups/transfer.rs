@@ -97,7 +97,7 @@ async fn open(directory: &Path, wanted: &str) -> Result<Backup> {
         let which = if wanted == NEWEST { "gfs-*.backup" } else { wanted };
         Error::unusable(
             format!("the backup disk has no file {which}"),
-            "put it there, or correct restore.file",
+            "put the backup there, or correct the Helm value restore.file",
         )
     })?;
     let file = File::open(directory.join(name)).await.map_err(Error::io(format!("open {name}")))?;
@@ -146,7 +146,9 @@ pub(crate) async fn fetch(address: &str, wanted: &str, destination: &Path) -> Re
 async fn read_line(socket: impl AsyncBufRead + Unpin) -> Result<String> {
     let mut line = String::new();
     let read = async { socket.take(LINE_BYTES_MAX).read_line(&mut line).await };
-    within(TIMEOUT, "waiting for a line from the peer", read).await?.map_err(Error::io("read a line"))?;
+    within(TIMEOUT, "waiting for a line from the peer", read)
+        .await?
+        .map_err(Error::io("read a line from the peer"))?;
     Ok(line.trim_end().to_owned())
 }
 

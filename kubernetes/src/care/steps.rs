@@ -68,7 +68,9 @@ impl Site<'_> {
             Step::CheckStop { server } => {
                 let obstacle =
                     stop_checks::ask(&context.gfs, *server, self.facts.settings.keep_replicas).await?;
-                obstacle.map_or(Ok(()), |obstacle| Err(Error::unusable("no pod may stop", obstacle)))?;
+                obstacle.map_or(Ok(()), |obstacle| {
+                    Err(Error::unusable("no pod may stop at the moment", obstacle))
+                })?;
             }
             Step::BeginMaintenance { server, minutes } => {
                 self.run(&format!("server maintenance s{server} {minutes}min")).await?;

@@ -51,10 +51,12 @@ async fn repeat<T: Topic>(context: Context) {
 
 async fn tick<T: Topic>(topic: &mut T, context: &Context) -> Result<()> {
     let work = AssertUnwindSafe(Box::pin(topic.tick(context))).catch_unwind();
-    within(T::TIME_MAX, &format!("a tick of {}", T::NAME), work).await?.unwrap_or_else(|_panic| {
-        *topic = T::default();
-        Err(Error::unusable("gfs-kube has a bug", format!("report it with the log of {}", context.pod)))
-    })
+    within(T::TIME_MAX, &format!("one round of the background task {}", T::NAME), work).await?.unwrap_or_else(
+        |_panic| {
+            *topic = T::default();
+            Err(Error::unusable("gfs-kube has a bug", format!("report it with the log of {}", context.pod)))
+        },
+    )
 }
 
 #[cfg(test)]

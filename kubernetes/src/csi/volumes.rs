@@ -107,7 +107,7 @@ impl Volumes {
         let table = read_table()?;
         let targets = Published::of(&self.directories, volume)
             .targets()
-            .map_err(failed("list the pods of", staging))?;
+            .map_err(failed("list the pods that use", staging))?;
         Ok(targets.into_iter().find(|target| table.top_at(&target.path).is_some()))
     }
 
@@ -119,7 +119,9 @@ impl Volumes {
             .map_err(error_of_mounter)?;
         // A killed mount has left its entry.
         binds::detach_all(staging).map_err(failed("unmount", staging))?;
-        Published::of(&self.directories, volume).clear().map_err(failed("forget the pods of", staging))
+        Published::of(&self.directories, volume)
+            .clear()
+            .map_err(failed("clear the list of pods that use", staging))
     }
 
     pub(super) async fn publish(
@@ -143,7 +145,7 @@ impl Volumes {
         if top.is_some_and(|top| !top.is_gfs || top.has_option("ro") != is_read_only) {
             let path = target.path.display();
             return Err(Status::already_exists(format!(
-                "{path} has another mount, or other options: delete the pod"
+                "{path} has another mount already, or this volume is mounted there with other options: delete the pod"
             )));
         }
         Published::of(&self.directories, &volume).add(&target).map_err(failed("note", &target.path))?;

@@ -50,7 +50,7 @@ impl Mounter {
     /// Takes over the volumes of the node's former mounter.
     pub(super) fn resume(directories: Directories) -> Result<Self> {
         let left = volumes_in(&directories.mounted())
-            .map_err(Error::io("list the volumes of the former mounter"))?;
+            .map_err(Error::io("list the volumes of this node's previous mounter"))?;
         let resume =
             |id: VolumeId| (id.clone(), Arc::new(Mutex::new(Volume::resume(id, directories.clone()))));
         let state = State { volumes: left.into_iter().map(resume).collect(), is_ending: false };
@@ -102,7 +102,7 @@ impl Mounter {
             && (volume.mount.directory != mount.directory || volume.mount.point != mount.point)
         {
             return Err(Status::already_exists(format!(
-                "this node has mounted {} as {id}: give each PersistentVolume a volumeHandle of its own",
+                "this node has mounted {} with the same volumeHandle, {id}: give each PersistentVolume a volumeHandle of its own",
                 volume.mount.directory
             )));
         }

@@ -57,7 +57,7 @@ pub(super) fn next_step(evidence: &Evidence) -> Step {
         return Step::Refuse(format!("{chunkserver} has the disk of an earlier cluster"));
     }
     if let Some(secret) = cluster_secret {
-        return Step::Refuse(format!("the Secret {secret} says that there was a cluster"));
+        return Step::Refuse(format!("the Secret {secret} shows that a cluster existed here before"));
     }
     // A chunkserver too many for the nodes must not hold up the cluster. A new cluster would not touch its old disk.
     let has_any_reported =

@@ -134,7 +134,9 @@ pub fn choose_members(inputs: &GrantInputs<'_>) -> Result<ChosenMembers> {
     // exception is a grant that replaces a pending one.
     let is_same = joiners.is_empty() && base.len() == present;
     if inputs.wanted_members != WantedMembers::Survivors && is_same && !inputs.pending {
-        return Err(Error::Busy { what: "every chunkserver that could take a replica".into() });
+        return Err(Error::Busy {
+            what: "no chunkserver can take another replica right now, so the cluster".into(),
+        });
     }
     let members = sort_ids(base.iter().chain(&joiners).copied().collect());
     Ok(ChosenMembers { members, base: sort_ids(base), primary })
@@ -228,7 +230,10 @@ mod tests {
         );
         assert_eq!(check(&[], &[1, 2], true, WantedMembers::Survivors, true).unwrap().members, ids(&[1, 2]));
         let error = check(&[], &[1], true, WantedMembers::Survivors, true).unwrap_err();
-        assert_eq!(error.to_string(), "replicas wanted: 2; chunkservers that are alive and have room: 1");
+        assert_eq!(
+            error.to_string(),
+            "not enough chunkservers; replicas wanted: 2; chunkservers that are alive and have room: 1"
+        );
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub(super) const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 const STOP_DELAY_MAX: Duration = Duration::from_secs(10);
 
 pub(super) fn handing_over_error() -> Error {
-    Error::unavailable("leadership is being handed over")
+    Error::unavailable("the leader is handing its role over to another master: try again in a moment")
 }
 
 impl Node {

@@ -116,7 +116,7 @@ impl DataDir {
             Some(identity) => identity,
             None => {
                 if stores.iter().any(Option::is_some) {
-                    let why = "it has a log or a state, but no identity.json: put this file back";
+                    let why = "it has a master's log or metadata, but no identity.json: put this file back";
                     return Err(directory_error(dir, why));
                 }
                 if belongs_to_a_chunkserver(dir).map_err(failed)? {
@@ -132,7 +132,7 @@ impl DataDir {
         if identity.started && !stores.iter().all(|store| store.as_ref().is_some_and(fs::Metadata::is_dir)) {
             return Err(directory_error(
                 dir,
-                "it was emptied: put its files back, or start with a new directory and --join (not --bootstrap) to join as a new \
+                "it was emptied after a master had used it: put its files back, or start with a new directory and --join (not --bootstrap) to join as a new \
                  member",
             ));
         }
@@ -160,8 +160,8 @@ impl DataDir {
     pub fn removed_member_error(&self) -> Error {
         directory_error(
             &self.dir,
-            "its master is no member of the group any more: an operator removed it, or a new master has replaced it \
-             at the same address; start with the new master's directory, or with an empty one and --join (not --bootstrap)",
+            "its master is no member of the group any more, because an operator removed it, or a new master has replaced it \
+             at the same address. Start with the new master's directory, or with an empty one and --join (not --bootstrap)",
         )
     }
     pub fn dir(&self) -> &Path {

@@ -86,15 +86,15 @@ pub(super) fn convert_write_error(error: RaftError<TypeConfig, ClientWriteError<
         RaftError::Fatal(fatal) => stopped_error(&fatal),
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => not_leading_error(&forward),
         RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => {
-            Error::unavailable("the leader changed before the log entry was committed")
+            Error::unavailable("the leader changed before this change was committed to the masters' log")
         }
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
             ChangeMembershipError::LearnerNotFound(error) => {
                 Error::NotFound { what: MasterId::from_raw(error.node_id).name().to_string() }
             }
-            ChangeMembershipError::InProgress(_) => {
-                Error::unavailable("another change of the group of masters is under way")
-            }
+            ChangeMembershipError::InProgress(_) => Error::unavailable(
+                "another change of the group of masters is under way: wait until it has finished, then try again",
+            ),
             ChangeMembershipError::UncommittedLeaderLog(_) => Error::unavailable(
                 "the leader has just been elected and can't change the group of masters yet",
             ),
@@ -104,9 +104,9 @@ pub(super) fn convert_write_error(error: RaftError<TypeConfig, ClientWriteError<
                 "this change of the group of masters is impossible: run the leader with RUST_LOG=debug to see why",
             ),
         },
-        RaftError::APIError(ClientWriteError::PreconditionFailed(_)) => {
-            Error::unavailable("the group of masters has changed in the meantime")
-        }
+        RaftError::APIError(ClientWriteError::PreconditionFailed(_)) => Error::unavailable(
+            "the list of masters was changed by another request in the meantime: try again",
+        ),
     }
 }
 
@@ -233,7 +233,9 @@ impl Members {
         let proposal = Proposal::internal(self.clock.date().await, command);
         let (_, answer) = propose(&self.raft, &proposal).await?;
         let Applied::MasterRegistered { master } = answer? else {
-            return Err(Error::internal("unexpected answer to the registration of a master"));
+            return Err(Error::internal(
+                "the leader got an unexpected result when it registered a new master",
+            ));
         };
         self.add_learner(master, address, shadow).await?;
         Ok(master)

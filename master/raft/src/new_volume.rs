@@ -60,8 +60,9 @@ async fn add(
         async move { Ok(master.volumes().add(request).await.map_err(explain)?.into_inner()) }
     };
     let reply = MasterChannel::new(environment, masters)?.call(TIMEOUT, add).await.map_err(advise)?;
-    decode(&reply.beginning)
-        .map_err(|error| Error::internal(format!("can't read the root group's answer: {error}")))
+    decode(&reply.beginning).map_err(|error| {
+        Error::internal(format!("can't read the answer from the root group of masters: {error}"))
+    })
 }
 
 /// Lets the root group list a new volume and make its stub. A repeat with the same cluster id gets the same volume.

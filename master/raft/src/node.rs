@@ -199,8 +199,9 @@ async fn propose_in(
         convert_write_error(error)
     })?;
     fault::try_reach("raft::propose::committed").await?;
-    let reply =
-        answer.data.state.ok_or_else(|| Error::internal("a command was applied without an answer"))?;
+    let reply = answer.data.state.ok_or_else(|| {
+        Error::internal("a metadata change was applied, but produced no result for the caller")
+    })?;
     Ok((reply.decided_at, reply.result))
 }
 

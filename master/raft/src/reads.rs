@@ -92,7 +92,7 @@ impl Node {
             reached = tokio::time::timeout(READ_TIMEOUT, reached) => match reached {
                 Ok(Ok(applied)) => Ok(*applied),
                 Ok(Err(_)) => Err(Error::unavailable("this master is stopping")),
-                Err(_) => Err(Error::unavailable(format!("this master has not applied log entry {index} yet"))),
+                Err(_) => Err(Error::unavailable(format!("this master is behind the leader: it has not applied log entry {index} yet"))),
             },
             error = self.until_failed() => Err(error),
         }

@@ -227,7 +227,7 @@ impl pb::raft_server::Raft for RaftService {
         let mut stream = request.into_inner();
         let first = checkpoint_transfer::next_frame(&mut stream).await?.and_then(|frame| frame.part);
         let Some(pb::snapshot_frame::Part::Start(start)) = first else {
-            return Err(Error::bad_argument("the first frame of a checkpoint must be its start").into());
+            return Err(Error::bad_argument("a checkpoint transfer from another master did not begin with a start message; this is a bug in the sender").into());
         };
         let (vote, meta) =
             self.decode_checked::<SnapshotStart>(&start)?.into_parts().map_err(malformed_status)?;

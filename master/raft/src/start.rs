@@ -442,7 +442,9 @@ async fn ask_to_join(
         turn += 1;
         let error = match network.join(&master, data_dir.uuid(), address, shadow).await {
             Ok(Some(member)) => return Ok(member),
-            Ok(None) => Error::internal(format!("{master} says that this new master was removed")),
+            Ok(None) => Error::internal(format!(
+                "can't join the cluster: {master} says that this new master was removed from the group of masters"
+            )),
             Err(error) => error,
         };
         if error.retry() == Retry::Never {

@@ -308,14 +308,16 @@ fn act_for(holder: &User, wanted: User) -> Result<User> {
     };
     match (holder.kind, wanted.kind) {
         (UserKind::User | UserKind::Host | UserKind::Monitor | UserKind::Backup, _) => {
-            denied("it needs the token of a gateway")
+            denied("acting for another user needs the token of a gateway")
         }
         // Guard gateway_for_confined: a gateway does some work with its own rights, after a look at the modes.
         _ if wanted.confinement.is_some() => denied("that user is confined to a directory"),
         (_, UserKind::User) => Ok(wanted),
         // Guard gateway_as_admin: acting for an administrator gives all rights to files, none to the cluster.
         (_, UserKind::Admin | UserKind::Gateway) => Ok(User { kind: UserKind::Gateway, ..wanted }),
-        (_, UserKind::Host | UserKind::Monitor) => denied("that user is a host or a monitor"),
+        (_, UserKind::Host | UserKind::Monitor) => {
+            denied("that user stands for a host or a monitoring system, and gateways can't act for those")
+        }
         (_, UserKind::Backup) => denied("that user may only make backups"),
     }
 }

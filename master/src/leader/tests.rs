@@ -239,7 +239,10 @@ async fn too_few_servers_to_write_still_serve_reads() {
             .run_or_await_grant(&stage.reign, handle, GrantOptions::writable())
             .await
             .unwrap_err();
-        assert_eq!(error.to_string(), "replicas wanted: 2; chunkservers that are alive and have room: 1");
+        assert_eq!(
+            error.to_string(),
+            "not enough chunkservers; replicas wanted: 2; chunkservers that are alive and have room: 1"
+        );
     }
     // The second attempt reuses the grant of the first attempt, which is only for reading.
     expect!["c1 v3 confirmed v3 on [s3]"].assert_eq(&show(&stage, handle));

@@ -303,7 +303,7 @@ impl Context {
         method.check(&current_call().caller, settings.mode())?;
         if settings.is_temporary() {
             return Err(Error::unavailable(
-                "the cluster gets its keys when all masters and shadows answer: start those that are down, or remove them",
+                "the cluster can finish creating its security keys only when all masters and shadow masters answer: start those that are down, or remove them",
             ));
         }
         Ok(settings)

@@ -129,7 +129,7 @@ impl Monitor {
             Err("no leader has answered within 3 s: is a majority of the masters running?")
         } else if !may_serve(&self.context) {
             Err(
-                "this volume has no recent update from the root group: do its masters run, and can they reach these?",
+                "this volume has no recent update from the root group: check that the root group's masters are running and can reach this volume's masters",
             )
         } else {
             Ok(())

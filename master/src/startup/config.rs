@@ -80,13 +80,13 @@ impl MasterConfig {
         }
         if self.volume.is_some() && self.access.invite_file.is_some() {
             return Err(Error::bad_argument(
-                "only the masters of the root group can keep invitations: leave out --invite-file",
+                "only the masters of the root group can keep invitations, and this master serves a volume: leave out --invite-file",
             ));
         }
         match &self.start {
-            Start::Bootstrap if self.shadow => {
-                Err(Error::bad_argument("a shadow can't create a cluster: use --join"))
-            }
+            Start::Bootstrap if self.shadow => Err(Error::bad_argument(
+                "a shadow master (a read-only copy) can't create a cluster: use --join",
+            )),
             Start::Join(masters) if masters.is_empty() => {
                 Err(Error::bad_argument("--join needs the address of a master"))
             }

@@ -160,7 +160,8 @@ async fn refuse_and_report_caller(request: Request, found_sender: mpsc::Sender<E
                 .try_send(ExistingCluster { cluster: Some(cluster), server: describe_caller(caller) }),
         );
     }
-    Status::from(Error::unavailable("this master is about to create a cluster")).into_http()
+    Status::from(Error::unavailable("this master is about to create a cluster, and accepts no requests yet"))
+        .into_http()
 }
 
 /// The cluster of the server that sent this request; `None` if the server has not joined one yet.

@@ -48,7 +48,9 @@ impl HeartbeatLink {
     ) -> io::Result<()> {
         // The call log has only calls through gRPC. Refuse before the greeting, so that the chunkserver backs off.
         if call_log::running().is_some() {
-            return Err(io::Error::other("this master logs all calls, so it accepts no heartbeat streams"));
+            return Err(io::Error::other(
+                "this master runs with --call-log, so it accepts only single heartbeats and no heartbeat streams",
+            ));
         }
         let (origin, method) = (connection.connect_info(), Method::RegistryHeartbeat);
         routes.check_without_grpc(&origin, method).await.map_err(io::Error::other)?;
@@ -66,7 +68,9 @@ impl HeartbeatLink {
         connection.write_all(&GREETING).await?;
         connection.flush().await?;
         if connection.read_u32().await?.to_be_bytes() != GREETING {
-            return Err(io::Error::other("the peer does not accept heartbeat streams"));
+            return Err(io::Error::other(
+                "the other server does not accept heartbeats over a streaming connection",
+            ));
         }
         Ok(Self(BufReader::with_capacity(BUFFER_BYTES, connection)))
     }

@@ -227,6 +227,6 @@ impl Health for HealthService {
         &self,
         _: tonic::Request<HealthCheckRequest>,
     ) -> Result<tonic::Response<Self::WatchStream>, Status> {
-        Err(Status::unimplemented("this health call is not supported: call Check instead"))
+        Err(Status::unimplemented("this gRPC health method is not supported: call the method Check instead"))
     }
 }

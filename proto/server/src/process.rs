@@ -120,7 +120,7 @@ pub async fn answer_question(
     }
     let control = CONTROL
         .get()
-        .ok_or_else(|| Error::bad_argument("this embedded server has no diagnostic controls"))?;
+        .ok_or_else(|| Error::bad_argument("this server is embedded in another program, so its log filter and diagnostics can't be controlled remotely"))?;
     if let Some(change) = &question.log {
         let (filter, duration) = parse_log_change(change)?;
         control.change_log(filter, duration)?;

@@ -207,7 +207,8 @@ impl MasterChannel {
             let ended = attempts.run(&attempt, pin!(asked)).await;
             match (ended, answer) {
                 (Ok(()), answer) => {
-                    return answer.ok_or_else(|| Error::internal("a call ended without an answer"));
+                    return answer
+                        .ok_or_else(|| Error::internal("a call to a master ended without an answer"));
                 }
                 (Err(failure), _) => attempts.prepare_next(attempt, failure).await?,
             }

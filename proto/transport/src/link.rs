@@ -227,7 +227,9 @@ impl Links {
             body
         };
         let (call, left) = self.enqueue(peer, &frame, body).await?;
-        let ends = ends.ok_or_else(|| Error::internal("a frame was sent without a body"))?;
+        let ends = ends.ok_or_else(|| {
+            Error::internal("a message to a chunkserver was about to be sent without its data")
+        })?;
         Ok(Forward::new(call, ends, left, peer.server))
     }
 

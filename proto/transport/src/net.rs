@@ -198,7 +198,10 @@ struct EndSignal(Option<Pin<Box<WaitForCancellationFutureOwned>>>);
 impl EndSignal {
     fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.0.as_mut().is_some_and(|signal| signal.as_mut().poll(cx).is_ready()) {
-            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the access settings have changed"));
+            return Err(io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "the connection was closed because the cluster's security settings have changed",
+            ));
         }
         Ok(())
     }
@@ -471,7 +474,8 @@ impl Listener for TcpListener {
 
 /// Tries each address of the name in turn.
 async fn connect_unpaced(address: &str) -> io::Result<TcpStream> {
-    let mut result = Err(io::Error::new(io::ErrorKind::InvalidInput, "could not resolve to any address"));
+    let mut result =
+        Err(io::Error::new(io::ErrorKind::InvalidInput, "the host name could not resolve to any address"));
     for address in tokio::net::lookup_host(address).await? {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
         result = async { socket.inspect(avoid_pacing)?.connect(address).await }.await;

@@ -104,7 +104,7 @@ pub enum Error {
     #[error("the lock of session {client} was released or lost: take it again")]
     LockLost { client: ClientId },
     /// The caller speaks another version of the protocol.
-    #[error("unsupported {what} version {found}, this server knows up to {known}")]
+    #[error("unsupported {what} version {found}, this server knows up to {known}: upgrade this server")]
     UnsupportedVersion {
         /// The format whose version is not known.
         what: String,
@@ -154,10 +154,12 @@ pub enum Error {
         path: String,
     },
     /// The call concerns volumes that its sender does not know. Nothing was done: the SDK fetches their list.
-    #[error("this request also affects the cluster's volumes: use a program of release 0.6 or later")]
+    #[error(
+        "this request also affects the cluster's volumes, which this client does not support: use a program of release 0.6 or later"
+    )]
     HasVolumes {},
     /// This master serves only a volume, and the call is for the root group.
-    #[error("this master serves only the volume {volume}: use the masters {}", root_masters.join(","))]
+    #[error("this master serves only the volume {volume}: use the masters {} of the root group instead", root_masters.join(","))]
     IsVolume { volume: String, root_masters: Vec<String> },
     /// The message is meant for another cluster.
     #[error("wrong cluster: this is {ours}, the message is for {theirs}")]
@@ -188,7 +190,9 @@ pub enum Error {
         leader: Option<String>,
     },
     /// This master's state is older than the caller allows.
-    #[error("this master's state, at log index {applied}, is older than the request allows")]
+    #[error(
+        "this master is too far behind the leader for this request: it has applied the log only up to index {applied}"
+    )]
     TooOld {
         /// Log index of the state.
         applied: LogIndex,
@@ -197,7 +201,7 @@ pub enum Error {
     #[error("{handle}: no such chunk here")]
     NoSuchChunk { handle: ChunkHandle },
     /// This replica has another version of the chunk: look the chunk up again.
-    #[error("{handle}: {asked} was requested, the replica has {here}")]
+    #[error("{handle}: {asked} was requested, but the replica has version {here}")]
     VersionMismatch {
         handle: ChunkHandle,
         /// The version in the request.
@@ -214,7 +218,7 @@ pub enum Error {
         seen: Term,
     },
     /// This server is not the chunk's active primary: ask the master for the primary.
-    #[error("{handle}: this server is not the primary at {version}")]
+    #[error("{handle}: this server is not the chunk's primary replica at version {version}")]
     NotPrimary {
         handle: ChunkHandle,
         /// The version in the request.
@@ -251,7 +255,7 @@ pub enum Error {
         cause: String,
     },
     /// The chunk takes no more appends: append to the file's next chunk.
-    #[error("{handle}: the chunk is sealed: append to the file's next chunk")]
+    #[error("{handle}: the chunk is sealed (closed for appends): append to the file's next chunk")]
     Sealed { handle: ChunkHandle },
     /// The pushed data is no longer in the buffer: push it again.
     #[error("data {data} is no longer in the chunkserver's buffer: send it again")]
@@ -259,14 +263,16 @@ pub enum Error {
 
     // ---- wait, then repeat the call ----
     /// There are not enough chunkservers for the wanted replicas.
-    #[error("replicas wanted: {wanted}; chunkservers that are alive and have room: {alive}")]
+    #[error(
+        "not enough chunkservers; replicas wanted: {wanted}; chunkservers that are alive and have room: {alive}"
+    )]
     NotEnoughServers {
         wanted: u32,
         /// Number of chunkservers that are alive and have room.
         alive: u32,
     },
     /// No current replica of the chunk is reachable.
-    #[error("{handle}: no live replica")]
+    #[error("{handle}: no live replica: no running chunkserver has a usable copy of this chunk")]
     NoReplica { handle: ChunkHandle },
     /// Too few shards of an erasure-coded chunk are reachable to decode it.
     #[error("{handle}: only {readable} of its shards can be read, and {needed} are needed")]
@@ -276,10 +282,10 @@ pub enum Error {
     MemberFailed { handle: ChunkHandle, server: ServerId },
     /// The primary reaches no other replica of the chunk, so the primary itself may be cut off. The master is
     /// making a new grant.
-    #[error("{handle}: its primary can't reach any other replica")]
+    #[error("{handle}: the chunk's primary replica can't reach any other replica")]
     CutOff { handle: ChunkHandle },
     /// The master is granting a new lease of the chunk.
-    #[error("{handle}: a new lease is being granted")]
+    #[error("{handle}: a new lease is being granted for writing to this chunk: try again in a moment")]
     GrantPending { handle: ChunkHandle },
     /// A queue or buffer is full, or a long operation blocks changes to this file or tree.
     #[error("{what} is busy: try again later")]

@@ -114,7 +114,9 @@ impl TryFrom<&pb::Volume> for Volume {
     type Error = Error;
 
     fn try_from(volume: &pb::Volume) -> Result<Self> {
-        let bad = |what: &str| Error::bad_argument(format!("a volume has an invalid {what}"));
+        let bad = |what: &str| {
+            Error::bad_argument(format!("the description of a volume in a message has an invalid {what}"))
+        };
         let group = Group::from_number(volume.number).filter(|group| !group.is_root());
         let path = FilePath::parse(&volume.path).ok().filter(|path| !path.is_root());
         Ok(Self {

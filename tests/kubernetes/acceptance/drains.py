@@ -55,7 +55,7 @@ def test_drained_node_causes_no_copies_and_holds_up_the_next(shared: Release) ->
     first, second = shared.pods("chunkserver")[:2]
     node = first.node()
     node.drain()
-    expect_event(shared, "Budget", "chunks lack replicas")
+    expect_event(shared, "Budget", "`gfs fsck` names the affected files")
     assert chunkservers(shared)[first.name]["maintenance_ms"]
     assert "disruption budget" in shared.namespace.evict(second.name).err
     node.uncordon()

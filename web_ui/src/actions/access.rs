@@ -140,9 +140,9 @@ pub(super) async fn add_user(context: &Context<'_>, fields: &Fields) -> Result<P
 async fn named_user(context: &Context<'_>, fields: &Fields) -> Result<User, Failure> {
     let user: String = fields.required("user")?;
     match context.fs.admin().list_users().await?.into_iter().find(|known| known.name == user) {
-        Some(found) if is_internal(&found) => {
-            Err(Failure::new(format!("`gfs single` serves S3 as {user}, and looks after its token itself.")))
-        }
+        Some(found) if is_internal(&found) => Err(Failure::new(format!(
+            "The user {user} can't be changed here: `gfs single` serves S3 as this user, and manages its token itself."
+        ))),
         Some(found) => Ok(found),
         None => Err(Failure::new(format!("{user} was removed meanwhile."))),
     }

@@ -52,7 +52,7 @@ impl Plan {
             return Err(Failure::new(lack));
         }
         if self.warning.is_some() && !fields.has("accepted") {
-            return Err(Failure::new("Read the warning, and tick it to go on."));
+            return Err(Failure::new("Read the warning, and tick its checkbox to continue."));
         }
         // People type a name as the web UI shows it.
         match &self.typed {

@@ -128,7 +128,7 @@ impl Guard {
         }
         if !has_cookie && (!is_same(&self.code, code) || self.is_code_used.swap(true, Ordering::SeqCst)) {
             return refuse(
-                "This link works once, and was used. If that was not you, stop the program that printed it. `gfs ui` prints a new one.",
+                "This link works once, and was used already. If that was not you, stop the program that printed it. `gfs ui` prints a new one.",
             );
         }
         // No redirect: after a click on another website, the browser would follow it without the cookie.

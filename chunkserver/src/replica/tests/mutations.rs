@@ -24,10 +24,10 @@ fn version_never_goes_back() {
             store v1 s1,s2 fresh -> Fresh
             store v1 s1,s2 fresh -> known
             store v3 s1,s2 -> Base
-            store v2 s1,s2 -> REFUSED c7: v2 was requested, the replica has v3
+            store v2 s1,s2 -> REFUSED c7: v2 was requested, but the replica has version v3
             store v4 s1,s2 base s1 -> Joiner
             collect v4 -> adopted v0, n0 mutations, 0 bytes
-            store v5 s1,s3 -> REFUSED bad argument: c7: replica list lacks this server or a primary"#]],
+            store v5 s1,s3 -> REFUSED bad argument: the master's list of replicas for chunk c7 lacks this chunkserver or names no primary replica"#]],
     );
     // A base member must have a replica.
     assert!(Bench::new(2).run("store v2 s1,s2").starts_with("REFUSED c7: no such chunk"));
@@ -56,22 +56,22 @@ fn server_is_primary_only_after_all_steps_of_a_grant() {
          activate v3
          reconcile v3",
         &expect![[r#"
-            activate v1 -> REFUSED c7: this server is not the primary at v1
+            activate v1 -> REFUSED c7: this server is not the chunk's primary replica at version v1
             store v2 s2,s1 -> Base
-            activate v2 -> REFUSED c7: this server is not the primary at v2
+            activate v2 -> REFUSED c7: this server is not the chunk's primary replica at version v2
             reconcile v2 -> collects from 2
-            reconciled v2 -> REFUSED c7: this server is not the primary at v2
+            reconciled v2 -> REFUSED c7: this server is not the chunk's primary replica at version v2
             adopt v2 -> Pending(())
             adopt v2 -> Done
-            activate v2 -> REFUSED c7: this server is not the primary at v2
+            activate v2 -> REFUSED c7: this server is not the chunk's primary replica at version v2
             reconciled v2 -> ok
             reconcile v2 -> done
-            activate v1 -> REFUSED c7: v1 was requested, the replica has v2
+            activate v1 -> REFUSED c7: v1 was requested, but the replica has version v2
             activate v2 -> ok
             activate v2 -> ok
             store v3 s1,s2 -> Base
-            activate v3 -> REFUSED c7: this server is not the primary at v3
-            reconcile v3 -> REFUSED c7: this server is not the primary at v3"#]],
+            activate v3 -> REFUSED c7: this server is not the chunk's primary replica at version v3
+            reconcile v3 -> REFUSED c7: this server is not the chunk's primary replica at version v3"#]],
     );
 }
 
@@ -91,12 +91,12 @@ fn restarted_primary_cannot_be_activated_again() {
         &expect![[r#"
             append r1 10 -> n1 at 0
             restart -> ok
-            append r2 10 -> REFUSED c7: this server is not the primary at v1
-            activate v1 -> REFUSED c7: this server is not the primary at v1
-            reconcile v1 -> REFUSED c7: this server is not the primary at v1
-            reconciled v1 -> REFUSED c7: this server is not the primary at v1
+            append r2 10 -> REFUSED c7: this server is not the chunk's primary replica at version v1
+            activate v1 -> REFUSED c7: this server is not the chunk's primary replica at version v1
+            reconcile v1 -> REFUSED c7: this server is not the chunk's primary replica at version v1
+            reconciled v1 -> REFUSED c7: this server is not the chunk's primary replica at version v1
             store v1 s1,s2 -> known
-            activate v1 -> REFUSED c7: this server is not the primary at v1"#]],
+            activate v1 -> REFUSED c7: this server is not the chunk's primary replica at version v1"#]],
     );
 }
 
@@ -184,11 +184,11 @@ fn silent_member_is_blamed_only_if_others_answer() {
          append r3 10",
         &expect![[r#"
             fail s2 silent -> -
-            append r3 10 -> REFUSED the primary of c7 (another replica does not answer) is busy: try again later
+            append r3 10 -> REFUSED a write to another replica of chunk c7 has failed, so the chunk's primary replica is busy: try again later
             activate v1 -> ok
-            fail s3 silent -> c7: its primary can't reach any other replica
-            activate v1 -> REFUSED c7: its primary can't reach any other replica
-            append r3 10 -> REFUSED c7: its primary can't reach any other replica"#]],
+            fail s3 silent -> c7: the chunk's primary replica can't reach any other replica
+            activate v1 -> REFUSED c7: the chunk's primary replica can't reach any other replica
+            append r3 10 -> REFUSED c7: the chunk's primary replica can't reach any other replica"#]],
     );
     // Member 3 acknowledges both mutations, before or after the failure: then member 2 is to blame.
     check(
@@ -223,7 +223,7 @@ fn silent_member_is_blamed_only_if_others_answer() {
             judge -> s2 failed to write its replica of c7
             judge -> -
             fail s3 silent -> -
-            activate v1 -> REFUSED c7: its primary can't reach any other replica"#]],
+            activate v1 -> REFUSED c7: the chunk's primary replica can't reach any other replica"#]],
     );
     // An answer that came before the failures doesn't prove that the member can be reached.
     check(
@@ -234,7 +234,7 @@ fn silent_member_is_blamed_only_if_others_answer() {
         &expect![[r#"
             ack s3 n1 -> -
             fail s2 silent -> -
-            fail s3 silent -> c7: its primary can't reach any other replica"#]],
+            fail s3 silent -> c7: the chunk's primary replica can't reach any other replica"#]],
     );
 }
 
@@ -280,7 +280,7 @@ fn primary_keeps_naming_the_member_that_failed_first() {
             activate v1 -> REFUSED s1 failed to write its replica of c7
             fail s2 -> -
             activate v1 -> REFUSED s1 failed to write its replica of c7
-            activate v2 -> REFUSED c7: v2 was requested, the replica has v1"#]],
+            activate v2 -> REFUSED c7: v2 was requested, but the replica has version v1"#]],
     );
 }
 
@@ -317,9 +317,9 @@ fn given_up_request_is_refused() {
          outcome r77
          append r78 10",
         &expect![[r#"
-            append r77 10 -> REFUSED bad argument: request k1:77 was given up by its client
-            write r77 0 10 -> REFUSED bad argument: request k1:77 was given up by its client
-            outcome r77 -> REFUSED bad argument: request k1:77 was given up by its client
+            append r77 10 -> REFUSED bad argument: request k1:77 was given up by its client, which no longer waits for it, so it is not executed
+            write r77 0 10 -> REFUSED bad argument: request k1:77 was given up by its client, which no longer waits for it, so it is not executed
+            outcome r77 -> REFUSED bad argument: request k1:77 was given up by its client, which no longer waits for it, so it is not executed
             append r78 10 -> n1 at 0"#]],
     );
 }
@@ -344,7 +344,7 @@ fn record_that_does_not_fit_seals_the_chunk() {
             append r3 10 -> next chunk once n2 is committed
             append r4 1 -> next chunk once n2 is committed
             write r5 100 10 -> n3 at 100
-            write r6 262140 10 -> REFUSED bad argument: the write goes past the end of the chunk
+            write r6 262140 10 -> REFUSED bad argument: the write goes past the end of the chunk; this is a bug in the sender
             append r2 10 -> at 0 not yet
             outcome r3 -> None, sealed Some(n2)"#]],
     );
@@ -366,7 +366,7 @@ fn primary_refuses_mutations_if_the_grant_forbids_them() {
             adopt v2 -> Pending(())
             reconciled v2 -> ok
             activate v2 -> ok
-            append r1 1 -> REFUSED c7: this server is not the primary at v2
+            append r1 1 -> REFUSED c7: this server is not the chunk's primary replica at version v2
             committed v2 -> 0 bytes"#]],
     );
 }
@@ -395,12 +395,12 @@ fn member_applies_mutations_of_one_version_in_order() {
             apply v1 n1 0 10 -> Repeated
             apply v1 n2 10 10 -> Now
             apply v1 n9999 0 10 -> REFUSED the write queue for c7 is busy: try again later
-            apply v2 n3 0 10 -> REFUSED c7: v2 was requested, the replica has v1
+            apply v2 n3 0 10 -> REFUSED c7: v2 was requested, but the replica has version v1
             store v2 s1,s2 -> Base
-            apply v1 n3 20 10 -> REFUSED c7: v1 was requested, the replica has v2
-            apply v2 n1 20 10 -> REFUSED c7: v2 was requested, the replica has v2
+            apply v1 n3 20 10 -> REFUSED c7: v1 was requested, but the replica has version v2
+            apply v2 n1 20 10 -> REFUSED c7: v2 was requested, but the replica has version v2
             adopt v2 -> Pending(())
-            apply v1 n3 20 10 -> REFUSED c7: v1 was requested, the replica has v2
+            apply v1 n3 20 10 -> REFUSED c7: v1 was requested, but the replica has version v2
             apply v2 n1 20 10 -> Now
             adopt v2 -> Done
             collect v2 -> adopted v2, n1 mutations, 30 bytes"#]],

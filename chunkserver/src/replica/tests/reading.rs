@@ -294,7 +294,7 @@ fn excluded_replica_serves_nothing_until_a_new_grant() {
             wait 100 -> @1101
             exclude v2 -> ok
             read v1 0 0 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
-            append r1 1 -> REFUSED c7: this server is not the primary at v1
+            append r1 1 -> REFUSED c7: this server is not the chunk's primary replica at version v1
             answer @1050 -> taken
             read v1 0 0 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             wait 100 -> @1201
@@ -302,7 +302,7 @@ fn excluded_replica_serves_nothing_until_a_new_grant() {
             read v1 0 0 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
             store v3 s1,s2 -> Base
             read v1 0 0 -> up to 0
-            exclude v3 -> REFUSED c7: v3 was requested, the replica has v3"#]],
+            exclude v3 -> REFUSED c7: v3 was requested, but the replica has version v3"#]],
     );
 }
 
@@ -353,7 +353,7 @@ fn joiner_serves_nothing_until_it_has_adopted() {
             wait 10 -> @1011
             answer @1011 -> taken
             read v2 0 0 -> REFUSED c7: this replica is not confirmed as up to date, so it can't be read
-            reconcile v2 -> REFUSED c7: this server is not the primary at v2
+            reconcile v2 -> REFUSED c7: this server is not the chunk's primary replica at version v2
             adopt v2 -> Pending(())
             learn v2 n0 -> ok
             read v2 0 0 -> up to 0"#]],
@@ -373,13 +373,13 @@ fn older_version_is_readable_until_the_lease_is_revoked() {
          read v2 0 0
          read v3 0 0",
         &expect![[r#"
-            read v0 0 0 -> REFUSED c7: v0 was requested, the replica has v1
-            read v2 0 0 -> REFUSED c7: v2 was requested, the replica has v1
+            read v0 0 0 -> REFUSED c7: v0 was requested, but the replica has version v1
+            read v2 0 0 -> REFUSED c7: v2 was requested, but the replica has version v1
             store v2 s1,s2 -> Base
             read v1 0 0 -> up to 0
             read v2 0 0 -> up to 0
             store v3 s1,s2 reader -> Base
-            read v2 0 0 -> REFUSED c7: v2 was requested, the replica has v3
+            read v2 0 0 -> REFUSED c7: v2 was requested, but the replica has version v3
             read v3 0 0 -> up to 0"#]],
     );
 }
@@ -400,10 +400,10 @@ fn older_version_is_readable_during_a_repair() {
             store v2 s1,s2 reader kept -> Base
             read v1 0 0 -> up to 0
             store v2 s1,s2 reader -> known
-            read v1 0 0 -> REFUSED c7: v1 was requested, the replica has v2
+            read v1 0 0 -> REFUSED c7: v1 was requested, but the replica has version v2
             store v2 s1,s2 reader kept -> known
             store v3 s1,s2 reader kept -> Base
-            read v1 0 0 -> REFUSED c7: v1 was requested, the replica has v3
+            read v1 0 0 -> REFUSED c7: v1 was requested, but the replica has version v3
             read v2 0 0 -> up to 0"#]],
     );
 }

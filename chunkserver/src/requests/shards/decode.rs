@@ -87,7 +87,9 @@ impl Chunkserver {
         let Some(copy) = &order.copy else {
             let (version, adopted) = (parse_version(order.version)?, description.source_version());
             if version <= adopted {
-                return Err(Error::bad_argument(format!("{original} was not converted yet at {version}")));
+                return Err(Error::bad_argument(format!(
+                    "can't convert {original} back to replicas at version {version}: its shards were made from that version or a newer one"
+                )));
             }
             let meta =
                 PieceMeta { version, adopted, requests: content.requests.clone(), sealed: content.sealed };

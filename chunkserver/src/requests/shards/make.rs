@@ -35,7 +35,7 @@ impl Chunkserver {
         let length = description.header_bytes() + description.layout().payload_length(index);
         let check_same_coding = || match self.shard_description(shard) {
             Ok(own) if own.hash() != description.hash() => Err(Error::bad_argument(format!(
-                "shard {shard} is already stored at {version} with different metadata"
+                "can't store shard {shard}: it is already stored here at version {version}, with different metadata"
             ))),
             Ok(_) | Err(Error::Corrupt { .. } | Error::Unreadable { .. }) => Ok(()),
             Err(error) => Err(error),
@@ -83,7 +83,9 @@ impl Chunkserver {
             || description.source_version().raw() > order.version
             || !description.code().contains(shard.index())
         {
-            return Err(Error::bad_argument(format!("the coding metadata does not match shard {shard}")));
+            return Err(Error::bad_argument(format!(
+                "the erasure-coding metadata in the request does not belong to shard {shard}"
+            )));
         }
         Ok(description)
     }

@@ -193,7 +193,7 @@ impl Transfer<'_> {
 
     async fn read_replica(&self, source: &pb::PieceSource, range: Range<u32>) -> Result<Bytes> {
         let holder =
-            source.server.as_ref().ok_or_else(|| Error::bad_argument("a shard source is missing"))?;
+            source.server.as_ref().ok_or_else(|| Error::bad_argument("the erasure-coding request does not name the chunkserver to read the data from; this is a bug in the sender"))?;
         let (holder, handle) = (Peer::from(holder), self.description.handle());
         if holder.server == self.server.own_id() {
             return self.server.read_own_piece(handle, range);

@@ -74,7 +74,7 @@ fn write_table(
     dirty: &ChunksByHandle,
     checkpoint: Checkpoint,
 ) -> Result<u64> {
-    let failed = |error: io::Error| disk.handle_write_error("writing a table", &error);
+    let failed = |error: io::Error| disk.handle_write_error("writing the table of chunks", &error);
     let mut writer = TableWriter::create(&*disk.files, &disk.directory).map_err(failed)?;
     let chunks =
         if checkpoint.full { disk.chunks.read().loaded() } else { dirty.values().cloned().collect() };

@@ -30,7 +30,7 @@ pub(crate) fn detach(
         let identity = IdentityFile::load(files, directory)?.filter(|identity| identity.cluster.is_some());
         identity.ok_or_else(|| Error::WrongDirectory {
             disk: disk(),
-            reason: "no chunkserver of a cluster has used this directory: name one that was in its --data"
+            reason: "no chunkserver of a cluster has used this directory: name a directory that was in a chunkserver's --data option"
                 .into(),
         })
     };

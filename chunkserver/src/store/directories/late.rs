@@ -36,9 +36,10 @@ pub(super) fn lock_those_that_answer(
         let (files, own, sender) = (files.clone(), path.clone(), sender.clone());
         let lock = move || drop(sender.send((index, lock_directory(&files, &own))));
         all.push(Err(match std::thread::Builder::new().name("gfs-open".into()).spawn(lock) {
-            Ok(_) => {
-                Error::DiskFailed { disk: path.display().to_string(), cause: "it does not answer".into() }
-            }
+            Ok(_) => Error::DiskFailed {
+                disk: path.display().to_string(),
+                cause: "it did not respond while the chunkserver was starting".into(),
+            },
             Err(error) => Error::failed(path, "starting a thread", &error),
         }));
     }
@@ -88,7 +89,7 @@ impl Store {
                 segment_sizes: SegmentSizes::new(options),
                 boot_id: files
                     .boot_id()
-                    .map_err(|error| Error::failed(path, "reading the boot id", &error))?,
+                    .map_err(|error| Error::failed(path, "reading the machine's boot id", &error))?,
                 life: random.bits64(),
                 single_threaded: false,
                 failures: Default::default(),

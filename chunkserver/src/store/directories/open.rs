@@ -106,8 +106,9 @@ pub(crate) fn open(
     };
     let mut lost = failed.into_iter().map(|(path, error)| lose(path, error)).collect::<Result<Vec<_>>>()?;
     let identities = check_or_create_identities(&**files, &mut locked, options.add_directories, random)?;
-    let boot_id =
-        files.boot_id().map_err(|error| Error::failed(Path::new("/proc"), "reading the boot id", &error))?;
+    let boot_id = files
+        .boot_id()
+        .map_err(|error| Error::failed(Path::new("/proc"), "reading the machine's boot id", &error))?;
     let open_files = OpenFileLimits::per_disk(options.open_files, directories.len());
     let found = locked.into_iter().zip(identities);
     let found = found.map(|(directory, identity)| DirectoryRecovery {
@@ -216,7 +217,7 @@ pub(super) fn lock_directory(unwatched: &Arc<dyn Files>, path: &Path) -> Result<
     let lock = lock.ok_or_else(|| Error::Locked { disk: disk() })?;
     let identity = IdentityFile::load(files, path)?;
     if identity.is_none() && belongs_to_a_master(files, path).map_err(failed)? {
-        let reason = "it is a master's data directory: give the chunkserver another one".into();
+        let reason = "it is a master's data directory: give the chunkserver a directory of its own".into();
         return Err(Error::WrongDirectory { disk: disk(), reason });
     }
     files.create_directory(&chunk_directory(path)).map_err(failed)?;
@@ -226,7 +227,7 @@ pub(super) fn lock_directory(unwatched: &Arc<dyn Files>, path: &Path) -> Result<
     }
     if has_chunks_without_table(files, path).map_err(failed)? {
         let cause =
-            "it has chunks, but its files `table-*` are missing: keep the disk, and put them back".into();
+            "it has chunks, but its files `table-*` are missing, which list them: don't erase the disk, and put those files back".into();
         return Err(Error::DiskFailed { disk: disk(), cause });
     }
     files.sync_directory(path).map_err(failed)?;
@@ -262,7 +263,7 @@ impl LockedDirectory {
         self.history.may_have_lost_writes |= recovered.may_have_lost_writes;
         self.history.add_start_stamp(stamp);
         let saved = self.history.save(files, &self.path);
-        saved.map_err(|error| Error::failed(&self.path, "writing the history", &error))
+        saved.map_err(|error| Error::failed(&self.path, "writing the data directory's history file", &error))
     }
 }
 

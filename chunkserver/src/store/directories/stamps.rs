@@ -78,9 +78,11 @@ impl Store {
             let identities = self.inner.identities.lock();
             identities.iter().find(|(_, identity)| identity.directory == directory).map(|(index, _)| *index)
         };
-        let unknown = || Error::DiskFailed {
+        let unknown = || {
+            Error::DiskFailed {
             disk: directory.to_string(),
-            cause: "no data directory has this id".into(),
+            cause: "the master reported this data directory as outdated, but this chunkserver has no data directory with this id".into(),
+        }
         };
         let disk = self.inner.disks.get(index.unwrap_or(usize::MAX)).ok_or_else(unknown)?;
         let handles: Vec<ChunkHandle> = disk.pages(|handle, _| handle).flatten().collect();
@@ -137,6 +139,6 @@ impl Disk {
         history.wrong_shards = self.wrong_shards();
         change(&mut history);
         let saved = history.save(&*self.files, &self.directory);
-        saved.map_err(|error| self.handle_write_error("writing the history", &error))
+        saved.map_err(|error| self.handle_write_error("writing the data directory's history file", &error))
     }
 }

@@ -68,15 +68,19 @@ impl Store {
     pub fn store_volumes(&self, volumes: &[Volume]) -> Result<()> {
         assert!(volumes.is_sorted_by(|one, next| one.group < next.group), "the volumes are out of order");
         // Don't wait: a thread that waits for a hanging disk may hold this lock.
-        let _only_writer =
-            self.inner.identity_writer.try_lock().ok_or(Error::Busy { what: "the file `identity`" })?;
+        let _only_writer = self.inner.identity_writer.try_lock().ok_or(Error::Busy {
+            what: "another thread is updating the data directory's file `identity`, so that file",
+        })?;
         let identities = self.inner.identities.lock().clone();
         for (index, identity) in &identities {
             let is_kept = |stored: &&Volume| {
                 volumes.iter().any(|new| (new.group, new.cluster) == (stored.group, stored.cluster))
             };
             if let Some(stored) = identity.volumes.iter().find(|stored| !is_kept(stored)) {
-                let reason = format!("knows {} as the cluster {}", stored.group, stored.cluster);
+                let reason = format!(
+                    "this data directory has recorded {} with the cluster id {}, which the masters' list of volumes does not contain",
+                    stored.group, stored.cluster
+                );
                 return Err(Error::WrongDirectory { disk: self.inner.disks[*index].name(), reason });
             }
         }

@@ -47,7 +47,7 @@ impl Store {
             self.inner.disks.get(disk).filter(|disk| is_useful && disk.check_not_failed().is_ok())
         {
             disk.is_given_up.store(true, Ordering::Relaxed);
-            drop(disk.fail("waiting for the disk", &io::ErrorKind::TimedOut.into()));
+            drop(disk.fail("waiting for the disk to respond", &io::ErrorKind::TimedOut.into()));
         }
     }
 

@@ -93,7 +93,7 @@ impl Disk {
             full.map_or(Ok(()), |full| self.release_pack(full))?;
             let pack = self.open_file(&pack_path(&self.directory, place.pack), Open::Create);
             let written = pack.and_then(|pack| pack.write_at(data, place.offset.into()));
-            written.map_err(|error| self.handle_write_error("writing a pack", &error))
+            written.map_err(|error| self.handle_write_error("writing a pack file of small chunks", &error))
         });
         if let Err(error) = written {
             self.quick.run(|| self.free_place(place, occupant.length))?;
@@ -152,8 +152,10 @@ impl Disk {
             return Ok(());
         }
         for pack in packs {
-            let file = self.open_pack(*pack).map_err(|error| self.handle_error("opening a pack", &error))?;
-            file.sync_data().map_err(|error| self.fail("syncing a pack", &error))?;
+            let file = self
+                .open_pack(*pack)
+                .map_err(|error| self.handle_error("opening a pack file of small chunks", &error))?;
+            file.sync_data().map_err(|error| self.fail("syncing a pack file of small chunks", &error))?;
         }
         let synced = self.files.sync_directory(&pack_directory(&self.directory));
         synced.map_err(|error| self.handle_error("syncing a directory", &error))

@@ -121,7 +121,7 @@ impl IdentityFile {
     }
 
     pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Option<Self>> {
-        let failed = |error: io::Error| Error::failed(directory, "reading the identity", &error);
+        let failed = |error: io::Error| Error::failed(directory, "reading the file `identity`", &error);
         let names = files.list(directory).map_err(failed)?;
         let is_copy = |name: &str| {
             name.strip_suffix(second_copy::SUFFIX) == Some(NAME) && super::table::is_among(&names)
@@ -133,7 +133,7 @@ impl IdentityFile {
     }
 
     fn read(files: &dyn Files, directory: &Path, path: &Path) -> Result<Self> {
-        let failed = |error: io::Error| Error::failed(directory, "reading the identity", &error);
+        let failed = |error: io::Error| Error::failed(directory, "reading the file `identity`", &error);
         let file = files.open(path, Open::Existing).map_err(failed)?;
         let mut bytes = vec![0; usize::try_from(file.len().map_err(failed)?.min(BYTES_MAX)).unwrap_or(0)];
         let read = file.read_at(&mut bytes, 0).map_err(failed)?;
@@ -214,7 +214,7 @@ impl IdentityFile {
             fault::try_at("store::identity::before_rename")
         };
         replace_file_in(files, &path, &directory.join(TEMPORARY), content, before_rename)
-            .map_err(|error| Error::failed(directory, "writing the identity", &error))?;
+            .map_err(|error| Error::failed(directory, "writing the file `identity`", &error))?;
         second_copy::write(files, &path);
         Ok(())
     }

@@ -54,7 +54,8 @@ pub(crate) struct WrongShard {
 
 impl History {
     pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Self> {
-        let failed = |error: io::Error| Error::failed(directory, "reading the history", &error);
+        let failed =
+            |error: io::Error| Error::failed(directory, "reading the data directory's history file", &error);
         let Some(file) = open_if_listed(files, directory, NAME).map_err(failed)? else {
             return Ok(Self::default());
         };

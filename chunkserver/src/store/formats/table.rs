@@ -111,8 +111,9 @@ pub(crate) fn load<T>(
     directory: &Path,
     keep: impl Fn(Meta, u64) -> T,
 ) -> Result<Option<LoadedTables<T>>> {
-    let names =
-        files.list(directory).map_err(|error| Error::failed(directory, "reading the tables", &error))?;
+    let names = files
+        .list(directory)
+        .map_err(|error| Error::failed(directory, "reading the tables of chunks", &error))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| table_number(name)).collect();
     numbers.sort_unstable();
     numbers.dedup();
@@ -142,7 +143,7 @@ pub(crate) fn is_among(names: &[String]) -> bool {
 fn read_header(files: &dyn Files, path: &Path) -> Result<TableHeader> {
     let mut bytes = vec![0; TABLE_HEADER_BYTES];
     let read = files.open(path, Open::Existing).and_then(|file| file.read_at(&mut bytes, 0));
-    let read = read.map_err(|error| Error::failed(path, "reading a table", &error))?;
+    let read = read.map_err(|error| Error::failed(path, "reading a table of chunks", &error))?;
     TableHeader::decode(&bytes[..read]).map_err(|found| match found {
         Some(found) => {
             Error::NewerFormat { disk: path.display().to_string(), found, known: super::records::FORMAT }
@@ -158,7 +159,7 @@ fn read_entries(
     mut count: u64,
     mut take: impl FnMut(TableEntry),
 ) -> Result<()> {
-    let failed = |error| Error::failed(path, "reading a table", &error);
+    let failed = |error| Error::failed(path, "reading a table of chunks", &error);
     let file = files.open(path, Open::Existing).map_err(failed)?;
     let (mut at, mut buffer) = (TABLE_HEADER_BYTES as u64, Vec::new());
     let mut block = vec![0; WRITE_BYTES];

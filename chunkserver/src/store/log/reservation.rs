@@ -29,7 +29,9 @@ impl Log {
     pub(crate) fn reserve(&self, bytes: usize) -> Result<LogPermit<'_>> {
         let cost = max_record_bytes(bytes, self.shared.sizes);
         if cost > self.cost_max {
-            return Err(Error::Busy { what: "the write-ahead log, which is too small for this record," });
+            return Err(Error::Busy {
+                what: "this write is larger than the write-ahead log can take, so the log",
+            });
         }
         let mut queue = self.shared.queue.lock();
         // Fail only if making room fails from now on. Earlier failures don't count: space may have been freed

@@ -77,7 +77,7 @@ impl Segment {
     pub(crate) fn write(&self, bytes: &[u8], offset: u64) -> Result<()> {
         fault::try_at("store::log::before_write")
             .and_then(|()| self.file.write_at(bytes, offset))
-            .map_err(|error| Error::failed(&self.path, "writing the log", &error))
+            .map_err(|error| Error::failed(&self.path, "writing the write-ahead log", &error))
     }
     /// Reads the whole segment. Bad sectors are overwritten, which makes a drive replace them. Their records then count as damaged.
     fn read_and_replace_bad_sectors(&self) -> io::Result<Vec<u8>> {
@@ -119,7 +119,8 @@ impl Segment {
         while at < end {
             let piece = window.len().min(usize::try_from(end - at).unwrap_or(usize::MAX));
             let read = self.file.read_at(&mut window[..piece], at);
-            let read = read.map_err(|error| Error::failed(&self.path, "reading the log", &error))?;
+            let read =
+                read.map_err(|error| Error::failed(&self.path, "reading the write-ahead log", &error))?;
             if read == 0 {
                 break;
             }
@@ -131,7 +132,7 @@ impl Segment {
     pub(crate) fn sync(&self) -> Result<()> {
         fault::try_at("store::log::before_sync")
             .and_then(|()| self.file.sync_data())
-            .map_err(|error| Error::failed(&self.path, "syncing the log", &error))
+            .map_err(|error| Error::failed(&self.path, "syncing the write-ahead log", &error))
     }
 }
 

@@ -148,16 +148,24 @@ pub(crate) fn begin_adoption(
 pub(super) fn check_content(handle: ChunkHandle, content: &Content, limit: u32) -> Result<()> {
     let bad = |what| Err(Error::BadContent { handle, what });
     if content.length > limit {
-        return bad("the content is longer than a chunk");
+        return bad(
+            "the replica to be copied is longer than the chunk size: its metadata is damaged, or the sender has a bug",
+        );
     }
     if content.block_crcs.len() != content.length.div_ceil(BLOCK_BYTES) as usize {
-        return bad("the number of checksums does not match the length");
+        return bad(
+            "the number of checksums of the replica to be copied does not match its length: its metadata is damaged, or the sender has a bug",
+        );
     }
     if content.requests.len() > REQUESTS_MAX {
-        return bad("it has too many recorded request results");
+        return bad(
+            "the replica to be copied lists more recent writes than a chunk may have: its metadata is damaged, or the sender has a bug",
+        );
     }
     if content.requests.end() > u64::from(content.length) {
-        return bad("a recorded request result lies past the end of the chunk");
+        return bad(
+            "the chunk's metadata lists a write that lies past the end of the chunk: the metadata is damaged, or gfs has a bug",
+        );
     }
     Ok(())
 }
@@ -220,7 +228,7 @@ impl Adoption {
     pub fn commit(mut self) -> Result<ReplicaState> {
         let handle = self.chunk.handle;
         if !self.missing.is_empty() {
-            return Err(Error::BadContent { handle, what: "blocks are missing" });
+            return Err(Error::BadContent { handle, what: "the copy is incomplete" });
         }
         let disk = self.disk.clone();
         let chunk = self.chunk.clone();

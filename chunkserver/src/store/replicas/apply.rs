@@ -139,7 +139,9 @@ fn check_mutation(chunk: &Chunk, state: &State, mutation: &Mutation, limit: u32)
         // A mutation adds one or two entries to the chunk's list of requests. A list that is longer than the maximum
         // would be refused when it is read from the disk.
         if meta.content.requests.len() + 2 > REQUESTS_MAX {
-            return Err(Error::Busy { what: "the chunk's list of request outcomes" });
+            return Err(Error::Busy {
+                what: "the chunk's list of recent writes has reached its limit, so the chunk",
+            });
         }
     }
     let appends = matches!(mutation.kind, MutationKind::Append | MutationKind::Seal);

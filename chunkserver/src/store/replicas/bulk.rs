@@ -34,7 +34,10 @@ impl Store {
         }
         let is_whole = !state.removed && !state.meta.partial && !state.restored && !is_doubted;
         if !is_whole || state.meta.adopted != confirmed || !state.is_at_rest() {
-            return Err(Error::BadContent { handle, what: "it may differ from the other replicas" });
+            return Err(Error::BadContent {
+                handle,
+                what: "this replica may differ from the other replicas, so it can't be handled in a batch of small chunks",
+            });
         }
         if state.meta.content.block_crcs.len() != 1 {
             return Err(Error::BadContent { handle, what: "its size does not fit a pack file" });

@@ -98,7 +98,10 @@ pub(crate) fn copy(
     // Fail if the source was changed meanwhile: then its version or its content differs.
     let source = check_copy_source(store, handle, version)?;
     if source.serial != content.serial || source.length != content.length || source.sealed != content.sealed {
-        return Err(Error::BadContent { handle, what: "the chunk changed while it was copied" });
+        return Err(Error::BadContent {
+            handle,
+            what: "the source chunk was changed while it was being copied",
+        });
     }
     fault::at("store::copy::before_commit");
     adoption.commit()

@@ -95,8 +95,10 @@ impl Prefetched {
         let offset = self.length();
         let fits = offset as usize + blocks.len() <= self.disk.options.chunk_bytes_max.raw() as usize;
         let file = self.file.as_mut().filter(|_| fits && blocks.len().is_multiple_of(BLOCK_BYTES as usize));
-        let file = file
-            .ok_or(Error::BadContent { handle: self.handle, what: "the data is not made of whole blocks" })?;
+        let file = file.ok_or(Error::BadContent {
+            handle: self.handle,
+            what: "the received data is not made of whole blocks, or is longer than expected",
+        })?;
         file.write(&self.disk, offset, blocks)?;
         file.start_writeback(offset, blocks.len());
         self.block_crcs.extend(blocks.chunks(BLOCK_BYTES as usize).map(crc32fast::hash));

@@ -217,7 +217,7 @@ impl ReplacementFile {
         if !new.is_empty() {
             // Guard shared_bytes_changed: further bytes of the file belong to another replica.
             let _turn = disk.shared_files.turn.lock();
-            if self.file.len().map_err(|error| disk.handle_error("looking at a chunk", &error))?
+            if self.file.len().map_err(|error| disk.handle_error("examining a chunk file", &error))?
                 != u64::from(stable)
             {
                 return Ok(false);

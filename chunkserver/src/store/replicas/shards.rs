@@ -89,7 +89,9 @@ impl Store {
             return Ok(());
         }
         let only_writer = self.inner.identity_writer.try_lock_for(IDENTITY_TIMEOUT);
-        let _only_writer = only_writer.ok_or(Error::Busy { what: "the file `identity`" })?;
+        let _only_writer = only_writer.ok_or(Error::Busy {
+            what: "another thread is updating the data directory's file `identity`, so that file",
+        })?;
         let identities = self.inner.identities.lock().clone();
         let mut identities = identities.into_iter().enumerate();
         let own = identities.find(|(_, (index, _))| Arc::ptr_eq(&self.inner.disks[*index], disk));

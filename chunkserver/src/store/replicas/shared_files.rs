@@ -43,7 +43,7 @@ impl Disk {
         if state.sharing == Sharing::Alone || !self.shared_files.may_exist.load(Ordering::SeqCst) {
             return Ok(false);
         }
-        Ok(file.link_count().map_err(|error| self.handle_error("looking at a chunk", &error))? > 1)
+        Ok(file.link_count().map_err(|error| self.handle_error("examining a chunk file", &error))? > 1)
     }
 
     /// Lets a locked replica write from `offset` on without harm to another one. An append must happen before the returned lock
@@ -64,7 +64,7 @@ impl Disk {
         blocking(|| {
             let file = self.open_chunk_file(chunk, state)?;
             let turn = self.shared_files.turn.lock();
-            let has_more = file.len().map_err(|error| self.handle_error("looking at a chunk", &error))?
+            let has_more = file.len().map_err(|error| self.handle_error("examining a chunk file", &error))?
                 > state.length().into();
             let is_shared = self.is_shared(&*file, state)?;
             if is_shared && appends && !has_more {

@@ -102,7 +102,7 @@ impl StagedPiece {
         {
             return Err(Error::BadContent {
                 handle: self.handle,
-                what: "the data is not made of whole blocks",
+                what: "the received data is not made of whole blocks, or is longer than expected",
             });
         }
         let crcs: Vec<u32> = data.chunks(BLOCK_BYTES as usize).map(crc32fast::hash).collect();
@@ -137,7 +137,7 @@ impl StagedPiece {
     /// Makes the bytes durable. This takes long, so it is apart from the commit, for which the caller holds a lock.
     pub(crate) fn sync(self) -> Result<SyncedPiece> {
         if self.missing_bytes() > 0 {
-            return Err(Error::BadContent { handle: self.handle, what: "blocks are missing" });
+            return Err(Error::BadContent { handle: self.handle, what: "the copy is incomplete" });
         }
         match &self.target {
             Target::New(replacement) => replacement.sync(&self.disk)?,
@@ -168,7 +168,7 @@ impl SyncedPiece {
         let mut crcs = bytes[..read].chunks(BLOCK_BYTES as usize).map(crc32fast::hash);
         for block in checksums::blocks_in(range.start, range.end - range.start) {
             if crcs.next() != Some(block_crcs[block as usize]) {
-                disk.health.count_checksum_error(format!("{handle}: checksum mismatch after writing"), true);
+                disk.health.count_checksum_error(format!("{handle}: checksum mismatch after writing: the disk returned other data than was written to it"), true);
                 return Err(Error::Corrupt { handle: *handle, block });
             }
         }

@@ -19,10 +19,10 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub enum Error {
     // ---- about one chunk ----
     /// This server has no replica of the chunk.
-    #[error("{handle}: no replica on this server")]
+    #[error("{handle}: this chunkserver has no replica of this chunk")]
     NoSuchChunk { handle: ChunkHandle },
     /// The stored version is not the requested one, or it is newer than the version to store.
-    #[error("{handle}: the request is for {asked}, but {here} is stored")]
+    #[error("{handle}: the request is for chunk version {asked}, but this chunkserver stores version {here}")]
     VersionMismatch {
         handle: ChunkHandle,
         asked: ChunkVersion,
@@ -30,16 +30,16 @@ pub enum Error {
         here: ChunkVersion,
     },
     /// The replica has not adopted the content of its version, so it can't be changed.
-    #[error("{handle}: the replica is not up to date with {version} yet")]
+    #[error("{handle}: the replica is not up to date with chunk version {version} yet")]
     NotAdopted { handle: ChunkHandle, version: ChunkVersion },
     /// The replica has adopted the content of this version before. It does so only once per version.
     #[error("{handle}: the replica is already up to date with {version}")]
     AlreadyAdopted { handle: ChunkHandle, version: ChunkVersion },
     /// A newer version or another adoption replaced this adoption.
-    #[error("{handle}: the resynchronization of this replica was superseded by a newer one")]
+    #[error("{handle}: the resynchronization of this replica was cancelled, because a newer one has started")]
     AdoptionOvertaken { handle: ChunkHandle },
     /// The mutation is not the next one.
-    #[error("{handle}: write {asked} is out of order, {expected} is next")]
+    #[error("{handle}: write {asked} arrived out of order: this replica expects write {expected} next")]
     Gap {
         handle: ChunkHandle,
         asked: Serial,
@@ -47,7 +47,7 @@ pub enum Error {
         expected: Serial,
     },
     /// A request with this id was applied before.
-    #[error("{handle}: the request was already applied, at offset {offset}")]
+    #[error("{handle}: this write request is a duplicate: it was already applied, at offset {offset}")]
     DuplicateRequest { handle: ChunkHandle, offset: u32, length: u32 },
     /// The chunk takes no more appends.
     #[error("{handle}: the chunk is sealed and takes no more appends")]
@@ -75,7 +75,9 @@ pub enum Error {
     #[error("can't store {handle}: {what}")]
     BadContent { handle: ChunkHandle, what: &'static str },
     /// The range can't be sent directly from the file now. Read it instead.
-    #[error("{handle}: the range can't be sent directly from the file now, read it instead")]
+    #[error(
+        "{handle}: these bytes can't be sent directly from the chunk file now, so the chunkserver must read them into memory first"
+    )]
     NotFromFile { handle: ChunkHandle },
     /// A limit of the store is reached. Try again later.
     #[error("{what} is full or busy")]
@@ -98,7 +100,7 @@ pub enum Error {
     /// The disk does not answer. It may answer again later.
     #[error("disk {disk} does not answer")]
     DiskHangs { disk: String },
-    #[error("the store is closed")]
+    #[error("the chunkserver's storage is closed: the server is stopping, or has no working disk")]
     Closed,
 
     // ---- a directory that must not be opened ----

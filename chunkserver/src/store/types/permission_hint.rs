@@ -14,6 +14,13 @@ pub(crate) fn explain_permission_denied(directory: &Path) -> String {
     let us = rustix::process::geteuid().as_raw();
     let user = user_name(us);
     match find_file_of_other_user(directory, us) {
+        Some((path, owner)) if !directory.exists() => format!(
+            "permission denied: this server runs as {user}, and can't create {} in {}, which belongs to {}: if the directory's disk is not mounted, mount it; \
+             otherwise create the directory as root, and give it to {user} with `chown`",
+            directory.display(),
+            path.display(),
+            user_name(owner)
+        ),
         Some((path, owner)) => format!(
             "permission denied: {} belongs to {}, and this server runs as {user}: run `chown -R {user} {}`",
             path.display(),

@@ -68,7 +68,9 @@ pub(crate) async fn login(top: &TopSettings, args: &Login) -> Result<()> {
 
 pub(crate) fn file_to_save_in(settings: &CommandSettings) -> Result<PathBuf> {
     let file = settings.token_file.clone().or_else(tokens::user_file);
-    file.ok_or_else(|| usage_error("this user has no home directory for a token: add --token-file FILE"))
+    file.ok_or_else(|| {
+        usage_error("this user has no home directory in which to save the token: add --token-file FILE")
+    })
 }
 
 pub(crate) fn save_token(file: &Path, token: &Token) -> Result<()> {

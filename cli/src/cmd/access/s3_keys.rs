@@ -51,7 +51,9 @@ fn rights_of(args: &KeyRights) -> Result<Option<NewKey>> {
 fn secret_of(args: &KeySecret, rights: &KeyRights) -> Result<Option<String>> {
     if let Some(name) = &args.secret_env {
         let unset = || {
-            usage_error("--secret-env takes the name of an environment variable that is set: export it first")
+            usage_error(
+                "--secret-env takes the name of an environment variable, but no variable of this name is set: export it first",
+            )
         };
         return Ok(Some(std::env::var(name).map_err(|_| unset())?.trim().to_owned()));
     }
@@ -59,12 +61,12 @@ fn secret_of(args: &KeySecret, rights: &KeyRights) -> Result<Option<String>> {
     let is_input = file == Path::new("-");
     if is_input && rights.policy.as_deref() == Some(file) {
         return Err(usage_error(
-            "the standard input can't have both the policy and the secret: put one into a file",
+            "the policy and the secret can't both come from the standard input: put one into a file",
         ));
     }
     if !is_input && !file.exists() {
         return Err(usage_error(
-            "--secret-file names no file: give a file that has the secret, or - for the standard input",
+            "--secret-file names no file that exists: give a file that contains the secret, or - for the standard input",
         ));
     }
     read_secret(file).map(Some)
@@ -85,9 +87,10 @@ pub(crate) async fn create_key(fs: &Gfs, args: &KeyCreate) -> Result<FullKey> {
     }
     let id = args.id.as_ref().map_or_else(keys::random_id, |id| id.trim().to_owned());
     match keys::create_with_id(fs, &id, &secret.unwrap_or_else(keys::random_secret), new).await {
-        Err(error) if failed_with!(error, AlreadyExists) => {
-            Err(exit::with_advice(error, "`gfs key change` gives it other rights or another secret"))
-        }
+        Err(error) if failed_with!(error, AlreadyExists) => Err(exit::with_advice(
+            error,
+            "to give the existing key other rights or another secret, use `gfs key change`",
+        )),
         made => made.map_err(explain_missing_user),
     }
 }
@@ -149,7 +152,7 @@ pub(crate) async fn renew_key(fs: &Gfs, args: &KeyRenew) -> Result<()> {
     let (id, date) = (&args.key, args.expires.date());
     if date.is_some() && root_key::find(fs).await?.is_some_and(|root| root.id == *id) {
         return Err(usage_error(
-            "the root key can't expire, because `gfs single` would make it again: use `gfs key create --expires`",
+            "the root key can't expire, because `gfs single` would create it again: for a key that expires, use `gfs key create --expires`",
         ));
     }
     let renewed = match args.expires {

@@ -119,7 +119,9 @@ async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
             AccessResult::Rotation { renewing: false },
             "the old CA is retired\nmake a new backup now (`gfs backup FILE`): an older one brings it back",
         ),
-        other => return Err(usage_error(format!("{other:?} has no command"))),
+        other => {
+            return Err(usage_error(format!("internal error: no command exists for the change {other:?}")));
+        }
     };
     if *change == AccessChange::RenewAuthority {
         // Connect once more: connecting adds the new certificate authority to the operator's token file.
@@ -166,7 +168,7 @@ async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
 
     let name = login::name_of_this_login();
     let token = login::make_administrator(&data, &settings.masters, &name, settings.timeout).await;
-    let token = token.context("the cluster has its keys, but login failed (run `gfs login --data`)")?.token;
+    let token = token.context("the cluster's keys were created, but the login failed (to repeat it, run `gfs login --data DIR`)")?.token;
     login::save_token(&file, &token)?;
     let servers: Vec<u64> = servers.iter().map(|server| server.raw()).collect();
     let file = file.display().to_string();
@@ -206,7 +208,7 @@ async fn confirm_servers(details: &ClusterDetails) -> Result<()> {
     if ["y", "yes"].contains(&answer.to_ascii_lowercase().as_str()) {
         return Ok(());
     }
-    let step = "`gfs master remove` and `gfs server forget` remove servers; if all are yours, answer yes or add --yes";
+    let step = "if all listed servers are yours, answer yes or add --yes; otherwise first remove the others with `gfs master remove` and `gfs server forget`";
     Err(exit::error_with_advice(exit::OTHER, "nothing was changed", step))
 }
 

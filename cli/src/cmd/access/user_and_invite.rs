@@ -77,7 +77,7 @@ async fn add(session: &Session, args: &UserAdd) -> Result<()> {
 
 /// Fails if a volume may still accept a token that was replaced.
 pub(crate) async fn await_end_of_old_token(fs: &Gfs) -> Result<()> {
-    let step = "the new token is valid; the old one is revoked in that volume when it answers again, or else within ten minutes";
+    let step = "the new token is valid; that volume stops accepting the old token as soon as its masters answer again, and within ten minutes at the latest";
     fs.admin().await_volumes().await.map_err(|error| exit::with_advice(error, step))
 }
 
@@ -121,7 +121,7 @@ fn choose_expiry(args: &UserAdd, old: Option<&User>) -> Result<Option<SystemTime
     match (args.expires, old.and_then(|old| old.expires)) {
         (Some(given), _) => Ok(given.date),
         (None, Some(kept)) if kept <= SystemTime::now() => Err(usage_error(format!(
-            "the token of {} has expired, and a new one would keep its date: add --expires 90d, or --expires never",
+            "the token of {} has expired, and a new one would keep the same expiry date: add --expires 90d, or --expires never",
             args.name
         ))),
         (None, kept) => Ok(kept),

@@ -176,7 +176,7 @@ pub(super) async fn change(fs: &Gfs, path: &str, entry: &Attributes, changes: &[
     let turns_on = |setting: &Setting| matches!(setting, Setting::Expire(Some(_)) | Setting::Public(true));
     if changes.iter().any(turns_on) && !can_be_bucket(path, entry) {
         return Err(usage_error(format!(
-            "{path} can't be a bucket: that is a directory whose name has 3 to 63 lower-case letters, digits, dots and \
+            "{path} can't be a bucket: a bucket is a directory whose name has 3 to 63 lower-case letters, digits, dots and \
              hyphens. A rule for a part of a bucket needs a prefix: see docs/use/s3-lifecycles.md"
         )));
     }

@@ -165,7 +165,7 @@ impl TreeChange<'_> {
         }
         if self.unsearched.len() + self.last.len() > WAITING_MAX {
             return Err(usage_error(format!(
-                "more than {WAITING_MAX} directories are inaccessible to you, or would be: change the tree in parts"
+                "the command stopped partway, because you lack access to more than {WAITING_MAX} directories, either before or after the change: run it on one subdirectory at a time"
             )));
         }
         Ok(())

@@ -32,9 +32,9 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
     let has = |is: fn(Setting) -> bool| args.changes.iter().copied().any(is);
     let needs_no_recursion = [
         (has(Setting::is_limit), "a limit already covers everything below the directory"),
-        (has(Setting::is_of_bucket), "expire and public already cover the whole bucket"),
+        (has(Setting::is_of_bucket), "the settings expire and public already cover the whole bucket"),
         (has(Setting::is_of_versions), "versions and a lock already cover everything below the directory"),
-        (has(Setting::is_of_coding), "a code already covers the files below the directory"),
+        (has(Setting::is_of_coding), "an erasure code already covers the files below the directory"),
         (
             has(|it| matches!(it, Setting::Private(_))),
             "a private directory already hides everything below it",

@@ -37,9 +37,11 @@ const RESTORED_SECURED: &str = "\
 the cluster is secured; users and servers that were removed or revoked since the backup are valid again
 if the backup had no keys: `gfs login --data`, then a new invitation for the chunkservers, and new tokens for all users";
 const RESTORED_CA: &str = "\
-if the CA was rotated since the backup, the old one is back, and chunkservers and tokens refuse it: `gfs login --data`, \
-`gfs access rotate-ca` and again with `--finish --anyway`, `gfs invite chunkserver` for their --invited FILE, and new tokens \
-(`gfs user add NAME --replace`)";
+only if the CA was rotated since the backup: the old one is back, which chunkservers and clients refuse. Then:
+  1. run `gfs login --data DIR`
+  2. run `gfs access rotate-ca`, then `gfs access rotate-ca --finish --anyway`
+  3. put a new invitation from `gfs invite chunkserver` into the --invited FILE of each chunkserver
+  4. give each user a new token with `gfs user add NAME --replace`";
 
 /// The backup of one group of masters.
 struct Part {
@@ -116,7 +118,10 @@ async fn refuse_unlisted_volumes(admin: &Admin) -> Result<()> {
     // A token that may only make backups can't ask.
     let unlisted = admin.unlisted_volumes().await.unwrap_or_default();
     let Some(volume) = unlisted.first() else { return Ok(()) };
-    let what = format!("the backup lacks the unlisted volume {}", escape_controls(&volume.path));
+    let what = format!(
+        "the backup lacks the volume {}, which is missing from the root group's list of volumes",
+        escape_controls(&volume.path)
+    );
     Err(error_with_advice(
         exit::UNAVAILABLE,
         what,
@@ -166,7 +171,7 @@ async fn write_file(session: &Session, part: &Part, keys: &[PublicKey], force: b
 async fn note_unless_unsound(admin: &Admin) -> Result<()> {
     let noted = match admin.check_status().await {
         Ok(status) if !status.faults.is_empty() => {
-            let what = "the backup is written, but the masters have found faults in their state, which it may contain";
+            let what = "the backup is written, but the masters have found faults in their metadata, and the backup may contain these faults";
             let step = "keep the older backups; `gfs cluster compare` says what to do";
             return Err(error_with_advice(exit::CORRUPTION, what, step));
         }

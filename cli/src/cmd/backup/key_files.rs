@@ -23,7 +23,9 @@ const FILE_BYTES_MAX: u64 = KEYS_MAX as u64 * 1024;
 pub(crate) async fn run(top: &TopSettings, args: &BackupKey) -> Result<()> {
     let file = &args.file;
     if file == Path::new("-") {
-        return Err(usage_error("the private key needs a file: the standard output is for the public key"));
+        return Err(usage_error(
+            "the private key needs a file, because the public key is printed on the standard output: give a file name",
+        ));
     }
     let is_new = !file.try_exists().with_context(|| file.display().to_string())?;
     if is_new {

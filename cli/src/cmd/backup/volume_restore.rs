@@ -53,7 +53,7 @@ pub(super) async fn restore(
 ) -> Result<()> {
     if args.closed {
         return Err(usage_error(format!(
-            "this is the backup of the volume {path}, which is secured if its root group is: leave out --secured"
+            "this is the backup of the volume {path}, and a volume takes its security from the root group: leave out --secured"
         )));
     }
     if args.file == Path::new("-") && args.invited.as_deref() == Some(Path::new(invitation::ASK)) {
@@ -73,7 +73,10 @@ pub(super) async fn restore(
         raft::restore_with_access(source, data, listen, raft::RestoredAccess::AsInBackup, &environment)
             .await?;
     drop(progress);
-    let volume = founded.volume.as_ref().context("the backup is marked as a volume's, but has no volume")?;
+    let volume = founded
+        .volume
+        .as_ref()
+        .context("the backup is damaged: it is marked as the backup of a volume, but contains no volume")?;
     let announced =
         gfs_master::announce_restored_volume(data, listen, volume, &root_masters, &invited, &environment)
             .await;
@@ -84,8 +87,8 @@ pub(super) async fn restore(
         let error = anyhow::Error::from(error);
         let what =
             format!("the backup of {path} is intact, but was not restored: {}", exit::message_of(&error));
-        let step = "the root group must run at --masters, and a secured cluster \
-                    needs --invited with what `gfs invite master` prints";
+        let step = "check that the masters of the root group run at the addresses in --masters; a secured cluster also \
+                    needs --invited with the invitation that `gfs invite master` prints";
         return Err(error_with_advice(exit::code_of(&error), what, step));
     }
     let value = ClusterResult::VolumeRestored {

@@ -171,7 +171,7 @@ pub(crate) fn show_drain(drain: Drain, awaited: Option<&str>) -> String {
         None if awaited.is_some() => format!("draining{waits}"),
         None => "draining, still counting its chunks".to_owned(),
         Some(0) => "drained: safe to remove".to_owned(),
-        Some(left) => format!("draining, {left} chunks left{waits}"),
+        Some(left) => format!("draining, {left} chunk{} left{waits}", if left == 1 { "" } else { "s" }),
     }
 }
 
@@ -259,8 +259,9 @@ pub(crate) async fn ok_to_stop(session: &Session, args: &OkToStop) -> Result<()>
         return Ok(());
     }
     let what = format!(
-        "no: {} chunks could not be read, {} would have too few replicas",
-        check.unreadable, check.below
+        "no: if these servers stopped, {} could not be read, and {} would have too few replicas",
+        gfs_proto::text::count_of(check.unreadable, "chunk"),
+        check.below
     );
     let step = "for a short stop, --enough 1 asks only whether all files can still be read; `gfs server drain SERVER` moves the \
                 replicas to other servers first";

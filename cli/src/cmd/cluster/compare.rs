@@ -55,7 +55,7 @@ pub(crate) async fn run(session: &Session, _: &ClusterCompare) -> Result<()> {
             "see \"No master is named\" in docs/run/self-checks.md; a backup from before the fault is intact";
         return Err(error_with_advice(
             exit::CORRUPTION,
-            "the masters' metadata has faults, and no master can be blamed for them",
+            "the masters' metadata has faults, and no master can be blamed for them: the comparison does not single one out",
             step,
         ));
     }

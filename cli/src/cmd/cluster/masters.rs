@@ -136,6 +136,7 @@ pub(crate) fn describe_lag(details: &ClusterDetails, master: &MasterStatus) -> S
     match (master.lag, details.silence_of(master.id)) {
         _ if has_hanging_disk(details, master) => "its disk hangs".to_owned(),
         _ if master.address == details.status.leader => String::new(),
+        (Some(1), _) => "1 entry behind".to_owned(),
         (Some(lag), _) => format!("{lag} entries behind"),
         (None, Some(silence)) => format!("down for {} s", silence.as_secs()),
         (None, None) => "not heard from".to_owned(),
@@ -382,7 +383,7 @@ fn survivor_as_text(survivor: &StoppedMaster) -> String {
         format!("knows everything up to term {term}, log entry {}, of {date}", entry.raw()),
     ];
     let others = other_members(survivor);
-    lines.extend(others.map(|member| format!("given up: {} at {}", member.id.name(), member.address)));
+    lines.extend(others.map(|member| format!("to be given up: {} at {}", member.id.name(), member.address)));
     lines.push("may be lost: changes that the other masters acknowledged after this log entry".to_owned());
     lines.join("\n")
 }

@@ -186,11 +186,13 @@ pub(crate) fn describe_lack_of_room(details: &ClusterDetails) -> Option<String> 
     if chunks == 0 || !details.status.counted {
         return None;
     }
+    let (lack, them) = if chunks == 1 { ("chunk lacks", "it") } else { ("chunks lack", "them") };
     Some(match details.servers_full {
-        0 => format!("{chunks} chunks lack replicas, and no chunkserver can take them: add a chunkserver"),
+        0 => format!("{chunks} {lack} replicas, and no chunkserver can take {them}: add a chunkserver"),
         full => format!(
-            "{chunks} chunks lack replicas, and no chunkserver has room for them ({full} are full): add disks or \
-             chunkservers"
+            "{chunks} {lack} replicas, and no chunkserver has room for {them} ({full} {} full): add disks or \
+             chunkservers",
+            if full == 1 { "is" } else { "are" }
         ),
     })
 }
@@ -256,10 +258,11 @@ pub(crate) fn as_text(details: &ClusterDetails) -> String {
     }));
     if details.trash_entries > 0 {
         let more = if details.trash_more { "more than " } else { "" };
+        let entries = if details.trash_entries == 1 { "entry" } else { "entries" };
         let bytes = details.trash_bytes.map(show_bytes);
         let bytes = bytes.map(|bytes| format!(" with {bytes}, not counting replicas")).unwrap_or_default();
         lines.push(format!(
-            "in the trash: {more}{} deleted entries{bytes} (`gfs trash list`, `gfs trash empty`)",
+            "in the trash: {more}{} deleted {entries}{bytes} (`gfs trash list`, `gfs trash empty`)",
             details.trash_entries
         ));
     }

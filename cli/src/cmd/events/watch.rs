@@ -131,7 +131,7 @@ async fn read_bookmark(file: &Path) -> Result<Option<EventBookmark>> {
         error_with_advice(
             USAGE,
             format!("{}: {error}", file.display()),
-            "name a new file to watch from now on",
+            "give the name of a new bookmark file, to watch for changes from now on",
         )
     })
 }

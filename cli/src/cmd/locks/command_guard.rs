@@ -31,7 +31,7 @@ impl CommandGuard {
         // In a group of its own, it gets no signal from the terminal.
         guard.process_group(0);
         let started = tokio::process::Command::from(guard).kill_on_drop(true).spawn();
-        let mut guard = Self(started.context("can't start `gfs watch-command`")?);
+        let mut guard = Self(started.context("can't start the helper process `gfs watch-command`")?);
         guard.tell(&format!("{variable} ")).await?;
         Ok(guard)
     }
@@ -41,8 +41,15 @@ impl CommandGuard {
     }
 
     async fn tell(&mut self, text: &str) -> Result<()> {
-        let input = self.0.stdin.as_mut().context("`gfs watch-command` has no input")?;
-        input.write_all(text.as_bytes()).await.context("`gfs watch-command` has ended")
+        let input = self
+            .0
+            .stdin
+            .as_mut()
+            .context("internal error: the helper process `gfs watch-command` has no standard input")?;
+        input
+            .write_all(text.as_bytes())
+            .await
+            .context("the helper process `gfs watch-command` has exited unexpectedly")
     }
 }
 

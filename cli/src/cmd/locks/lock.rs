@@ -78,8 +78,10 @@ async fn run_command(lock: &Lock, words: &[OsString], signals: &mut PassedSignal
     let mut command = tokio::process::Command::new(program);
     command.args(arguments).env(TOKEN_VARIABLE, lock.token().to_string()).kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| start_error(program, &error))?;
-    let id =
-        child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("the command has no process id")?;
+    let id = child
+        .id()
+        .and_then(|id| Pid::from_raw(id.cast_signed()))
+        .context("can't get the process id of the started command")?;
     guard.watch(id).await?;
     let mut lost = std::pin::pin!(lock.lost());
     // What must not outlive the lock. A shell that a signal ends leaves its children running.

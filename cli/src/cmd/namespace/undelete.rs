@@ -100,7 +100,7 @@ async fn nothing_found(session: &Session, path: &str, id: Option<VersionId>) -> 
     if session.fs.directory_with_versions(path).await?.is_none() {
         return not_in_trash_error(session, path, trash_id(path, id)?).await;
     }
-    let what = format!("{path}: nothing to restore, neither a version nor in the trash");
+    let what = format!("{path}: nothing to restore: it has no older version, and is not in the trash");
     Ok(error_with_advice(
         exit::NOT_FOUND,
         what,

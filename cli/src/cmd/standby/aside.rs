@@ -77,7 +77,7 @@ impl Aside<'_> {
 
     async fn keep_file(&self, path: &str, file: Attributes, since_ms: u64) -> Result<u64> {
         let (fs, target) = (self.fs, format!("{}{path}", self.top));
-        let (parent, name) = target.rsplit_once('/').context("the path has no name")?;
+        let (parent, name) = target.rsplit_once('/').context("the path does not end in a file name")?;
         let directory = Directory::in_cluster(fs, fs.create_dir(parent).parents().await?.id);
         let (name, original) =
             (OsStr::new(name), Directory::in_cluster(fs, file.id).cluster_entry(OsStr::new(name), file));

@@ -72,12 +72,12 @@ pub(super) async fn run(session: &Session, args: &StandbyPromote) -> Result<()> 
         return Ok(());
     }
     let step = format!(
-        "`gfs access apply` sets the rest from a corrected {}",
+        "to apply them, correct the file {} and give it to `gfs access apply`",
         path_in_store(&format!("copies/{}/access.toml", outcome.copy))
     );
     Err(error_with_advice(
         exit::OTHER,
-        "this cluster is the primary now, but without what is listed as left out",
+        "this cluster is the primary now, but the settings that are listed as left out were not applied",
         step,
     ))
 }
@@ -114,7 +114,7 @@ async fn choose(store: &Store<'_>, wanted: Option<&str>) -> Result<(CompleteCopy
                 && (earlier.copy != copy.name || store.freshness().await?.is_some())
             {
                 let what = format!(
-                    "this cluster was promoted after it got the copy {name}, so that would undo later changes"
+                    "this cluster was promoted after it got the copy {name}, so promoting that copy now would undo later changes"
                 );
                 return Err(error_with_advice(
                     exit::USAGE,

@@ -158,8 +158,8 @@ impl Copier<'_> {
         match outcome {
             Err(_) if !is_held => Err(error_with_advice(
                 exit::LOCK_LOST,
-                "the run has lost its lock on the standby",
-                "the next run continues",
+                "this run has stopped, because it lost its lock on the standby cluster",
+                "the next `gfs standby run` continues the copy",
             )),
             outcome => outcome,
         }
@@ -177,11 +177,14 @@ impl Copier<'_> {
         // Guard old_primary_returns: its service must not undo what was done since the promotion.
         if of_standby.generation > of_primary.generation {
             let step = "swap --from and --to; if the promotion was only a test, run `gfs rm -r /.gfs/standby` on the standby";
-            return Err(refusal("the cluster of --to was promoted, and is the primary now".to_owned(), step));
+            return Err(refusal(
+                "the cluster given with --to was promoted, and is the primary now".to_owned(),
+                step,
+            ));
         }
         if of_primary.generation > 0 && of_primary.finished_ms.is_none() {
             return Err(refusal(
-                "the promotion of the cluster of --from is unfinished".to_owned(),
+                "the promotion of the cluster given with --from is unfinished".to_owned(),
                 "run `gfs standby promote` there again",
             ));
         }
@@ -191,7 +194,7 @@ impl Copier<'_> {
                 && manifest.primary == self.standby.cluster_id().to_string()
         }) {
             return Err(refusal(
-                "the cluster of --from is the standby of the cluster of --to".to_owned(),
+                "the cluster given with --from is the standby of the cluster given with --to".to_owned(),
                 "swap --from and --to, or first run `gfs standby promote` on the standby",
             ));
         }
@@ -281,7 +284,8 @@ impl Copier<'_> {
             code,
         };
         totals.first_code.map_or(Ok(()), |code| {
-            Err(anyhow::Error::new(failure(code)).context("some directories have no new copy"))
+            Err(anyhow::Error::new(failure(code))
+                .context("some directories could not be copied to the standby in this run"))
         })
     }
 

@@ -107,13 +107,13 @@ impl Outgoing<'_> {
         }
         if directory.is_volume_top() || !self.primary.volumes_below(directory.id).await?.is_empty() {
             return Err(usage_error(format!(
-                "{path} is or contains a metadata volume, which has no snapshot: name the directories in it"
+                "{path} is or contains a metadata volume, of which no snapshot can be taken: name the directories in it"
             )));
         }
         let top = self.primary.directory_with_versions(path).await?;
         if top.is_some_and(|top| top.id != directory.id && top.object_lock.is_some()) {
             return Err(usage_error(format!(
-                "{path} is a part of a locked directory: name the one that has the lock"
+                "{path} is a part of a locked directory, which can only be copied as a whole: name the directory that has the object lock"
             )));
         }
         Ok(directory)
@@ -143,7 +143,7 @@ async fn find_versioned(fs: &Gfs, top: Attributes) -> Result<Vec<VersionedDirect
         if directory.versioning != Versioning::Off {
             ensure!(
                 found.len() < VERSIONED_MAX,
-                "it has more than {VERSIONED_MAX} directories with versions"
+                "the tree has more than {VERSIONED_MAX} directories with versioning, which is more than a standby can copy"
             );
             found.push(VersionedDirectory::of(below, &directory));
         } else if fs

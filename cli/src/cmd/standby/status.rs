@@ -86,7 +86,11 @@ pub(super) async fn run(session: &Session, _: &Plain) -> Result<()> {
         _ if status.is_overdue => {
             let step =
                 "check that `gfs standby run` is running, and read its errors: `journalctl -u gfs-standby`";
-            Err(error_with_advice(exit::OTHER, "a complete copy is overdue", step))
+            Err(error_with_advice(
+                exit::OTHER,
+                "a complete copy is overdue: the standby has not received one in the expected time",
+                step,
+            ))
         }
         _ => Ok(()),
     }

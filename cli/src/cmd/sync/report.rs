@@ -64,8 +64,9 @@ impl Totals {
     fn describe(&self) -> String {
         let Self { files, directories, linked, updated, deleted, unchanged, .. } = self;
         let bytes = show_bytes(self.bytes);
+        let noun = if *directories == 1 { "directory" } else { "directories" };
         format!(
-            "{files} copied ({bytes}), {directories} directories made, {linked} linked, {updated} updated, {deleted} deleted, {unchanged} unchanged"
+            "{files} copied ({bytes}), {directories} {noun} made, {linked} linked, {updated} updated, {deleted} deleted, {unchanged} unchanged"
         )
     }
 }

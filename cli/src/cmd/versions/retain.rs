@@ -25,7 +25,9 @@ pub(crate) async fn run(session: &Session, args: &Retain) -> Result<()> {
     let wanted = [(RetentionMode::Governance, args.governance), (RetentionMode::Compliance, args.compliance)];
     let retention = match wanted.into_iter().find_map(|(mode, end)| Some((mode, end?))) {
         Some((mode, end)) => {
-            let until = end.after(SystemTime::now()).ok_or_else(|| usage_error("retention is too long"))?;
+            let until = end
+                .after(SystemTime::now())
+                .ok_or_else(|| usage_error("the retention is too long: give a shorter time"))?;
             Some(Retention::new(mode, until))
         }
         None => None,

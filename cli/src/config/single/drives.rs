@@ -56,7 +56,7 @@ pub(super) fn resolve_drives(given: &[PathBuf]) -> Result<Vec<PathBuf>> {
             drives[0].display()
         ))),
         2 => Err(usage_error(
-            "two drives can't outvote a failed one: give three or more, or one directory on a mirror (RAID 1)",
+            "two drives can't form a majority when one of them fails: give three or more, or one directory on a mirror (RAID 1)",
         )),
         ..=DRIVES_MAX => Ok(drives),
         _ => Err(too_many_drives()),

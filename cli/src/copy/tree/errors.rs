@@ -6,7 +6,7 @@ use gfs_client::fs::{self, Cause, ErrorKind};
 
 /// Another program has replaced a local entry between its examination and its use.
 #[derive(Debug, thiserror::Error)]
-#[error("another program has just replaced or changed it: run the command again")]
+#[error("another program has just replaced or changed this entry: run the command again")]
 pub(super) struct Replaced;
 
 fn cluster_error(error: &anyhow::Error) -> Option<&fs::Error> {

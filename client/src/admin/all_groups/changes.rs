@@ -163,7 +163,7 @@ impl Scope {
         match self.other_volumes().first() {
             None => Ok(backup),
             Some(volume) => Err(Error::bad_argument(format!(
-                "this cluster has volumes, such as {}, and each group has a backup of its own: call `Admin::of_volume` for / \
+                "this cluster has volumes, such as {}, and each volume must be backed up separately: call `Admin::of_volume` for / \
                  and for each volume",
                 volume.path
             ))),

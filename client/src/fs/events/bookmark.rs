@@ -54,7 +54,7 @@ impl FromStr for EventBookmark {
 
     fn from_str(text: &str) -> Result<Self> {
         Self::parse_text(text.trim_start_matches('\u{feff}').trim()).ok_or_else(|| {
-            Error::invalid_input("invalid watcher bookmark: it is mistyped, damaged, or from a newer release")
+            Error::invalid_input("invalid watcher bookmark: the saved position in the event stream is mistyped, damaged, or from a newer release")
         })
     }
 }

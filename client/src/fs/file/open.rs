@@ -22,7 +22,7 @@ pub(in crate::fs) enum Holding {
 }
 
 pub(in crate::fs) fn replaced_too_often(at: &At) -> Error {
-    Error::from(Cause::Busy { what: format!("{at}, which other clients keep replacing,") }).with_path(at)
+    Error::from(Cause::Busy { what: format!("other clients keep replacing {at}, so the file") }).with_path(at)
 }
 
 impl Gfs {

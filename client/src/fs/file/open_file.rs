@@ -116,7 +116,9 @@ impl File {
                 read => return read,
             }
         }
-        Err(Cause::Busy { what: format!("other clients keep resizing it, so the end of {}", self.path) })
+        Err(Cause::Busy {
+            what: format!("other clients keep changing the size of {}, so the file", self.path),
+        })
     }
     /// Reads up to `length` bytes from `offset` on; fewer only at the end of the file. At most 256 MiB at a time.
     ///
@@ -323,7 +325,7 @@ impl File {
     fn explain_unknown_volume(&self) -> Error {
         let core = self.inner.core.clone();
         self.inner.core.runtime.spawn(async move { core.refresh_volumes().await });
-        let why = "it was added or removed since the volumes were last listed: reopen the file".to_owned();
+        let why = "the volume was added or removed after this client last fetched the list of volumes: reopen the file".to_owned();
         let volume = format!("of {}", self.path);
         Error::from(Cause::VolumeUnavailable { volume, why }).without_effect().with_path(&self.path)
     }

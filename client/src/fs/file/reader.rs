@@ -114,7 +114,7 @@ async fn detect_truncation(file: &File, error: Error) -> Error {
     }
     match file.len().await {
         Ok(_) => {
-            let what = format!("{}, which was truncated while it was read,", file.path());
+            let what = format!("{} was truncated while it was read, so the file", file.path());
             Error::from(Cause::Changed { what }).with_path(file.path())
         }
         Err(error) => error,

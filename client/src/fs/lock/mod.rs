@@ -97,7 +97,10 @@ impl TakeLock {
                 Ok(_) | Err(_) => lock.release().await?,
             }
         }
-        let what = format!("{}, which other clients keep replacing,", self.at);
+        let what = format!(
+            "other clients keep replacing {} while this client tries to lock it, so the file",
+            self.at
+        );
         Err(Error::from(Cause::Busy { what }).with_path(&self.at))
     }
 

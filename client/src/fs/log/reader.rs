@@ -276,7 +276,7 @@ impl Records {
     /// The error for a log that was rolled back, if the bookmark has forgotten the ids of some returned records.
     fn ambiguous_records_error(&self) -> Error {
         let what = format!(
-            "{}, which was replaced by an older copy: it is unknown which of its records are new, so begin with \
+            "{} was replaced by an older copy, so it is unknown which of its records are new: start reading from \
              another bookmark; the log",
             self.path
         );
@@ -419,7 +419,7 @@ impl Records {
         let length =
             run_read(&self.path, OpenFile::by_id(&self.fs.core_of_id(entry.id), entry.id).len()).await?;
         if position > length {
-            let what = format!("{}, which has shrunk from {position} to {length} bytes,", self.path);
+            let what = format!("{} has shrunk from {position} to {length} bytes, so the log", self.path);
             return Err(Error::from(Cause::Changed { what }).with_path(&self.path));
         }
         let older = found.iter().filter(|file| !file.is_current).map(|file| file.age).max();

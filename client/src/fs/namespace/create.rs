@@ -201,11 +201,11 @@ impl Gfs {
     async fn explain_failed_open(&self, at: &At) -> Error {
         match self.attributes(at.clone().itself()).await {
             Ok(link) if link.is_symlink() => {
-                let what = format!("{at} is a link to {:?}, which", link.target);
+                let what = format!("the target of {at}, which is a link to {:?}", link.target);
                 Error::from(Cause::NotFound { what }).with_path(at)
             }
             Ok(_) | Err(_) => {
-                let what = format!("{at}, which other clients keep creating and removing,");
+                let what = format!("other clients keep creating and removing {at}, so the path");
                 Error::from(Cause::Busy { what }).with_path(at)
             }
         }

@@ -88,7 +88,7 @@ impl Share {
             };
             let reply = self.fs.core().masters.ask_upgraded_leader(rpc!(sharing.add_link(request))).await?;
             let authority = reply.contact.unwrap_or_default().authorities.pop();
-            let authority = authority.ok_or_else(|| Cause::internal("the masters sent no CA fingerprint"))?;
+            let authority = authority.ok_or_else(|| Cause::internal("can't make the share link: the masters sent no fingerprint of the cluster's CA certificate"))?;
             let link = ShareLink::from_wire(reply.link.unwrap_or_default());
             Ok(NewShareLink { link, secret: LinkSecret::new(secret, Fingerprint::of(&authority)) })
         };

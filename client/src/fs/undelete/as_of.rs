@@ -27,7 +27,9 @@ type Made<'a> = BTreeMap<&'a str, EntryId>;
 
 fn address_in(made: &Made<'_>, key: &str) -> Result<At> {
     let (directory, name) = key.rsplit_once('/').unwrap_or(("", key));
-    let id = made.get(directory).ok_or_else(|| Cause::internal("a directory of the copy was not created"))?;
+    let id = made.get(directory).ok_or_else(|| {
+        Cause::internal("a directory that is needed to restore the earlier state was not created")
+    })?;
     Ok((*id, name).into())
 }
 
@@ -43,14 +45,16 @@ impl Undelete {
         let refuse = |why: &str| Err(Cause::bad_argument(format!("{path}: {why}")).into());
         if self.target == *path || self.id.is_some() || self.since.is_some() {
             return refuse(
-                "restoring an earlier state needs a different target path, and can't be combined with an id or a start time",
+                "restoring an earlier state needs a target path that differs from the source path, and can't be combined with an entry id or a start time",
             );
         }
         if to_epoch_ms(time) > fs.core().environment.clock.wall().plus(CLOCKS_DIFFER).raw() {
             return refuse("that time is in the future: a date without an offset is in UTC");
         }
         let Some(top) = fs.directory_with_versions(path).await? else {
-            return refuse("it keeps no versions, so its earlier states are unknown");
+            return refuse(
+                "versioning is not turned on for this path: it keeps no versions, so its earlier states can't be restored",
+            );
         };
         let mark = format!("{} {path}", to_epoch_ms(time));
         let begun = self.find_unfinished_copy(&mark).await?;
@@ -63,7 +67,7 @@ impl Undelete {
         missing.extend(Box::pin(self.find_unplaced(&past)).await?);
         if past.files().next().is_none() {
             return match missing.is_empty() {
-                true => refuse("it contained no versioned file at that time"),
+                true => refuse("there is nothing to restore: it contained no versioned file at that time"),
                 false => Ok(Undeleted { below: missing, ..Undeleted::default() }),
             };
         }
@@ -93,7 +97,7 @@ impl Undelete {
                 let ms: u64 = ms.parse().unwrap_or(0);
                 let (target, seconds, rest) = (&self.target, ms / 1000, ms % 1000);
                 let what = format!(
-                    "{target} is an unfinished copy of another point in time: continue it with the time @{seconds}.{rest:03}, or remove it"
+                    "{target} holds an unfinished copy of another point in time: to finish that copy, repeat the restore with the time @{seconds}.{rest:03}; otherwise remove {target} first"
                 );
                 Err(Cause::bad_argument(what).into())
             }

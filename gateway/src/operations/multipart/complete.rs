@@ -330,7 +330,9 @@ fn content_record_from_parts(
         let digest =
             (0..32).step_by(2).map(|at| u8::from_str_radix(piece.stored.part.etag.get(at..at + 2)?, 16).ok());
         let digest: Option<Vec<u8>> = digest.collect();
-        md5.update(&digest.ok_or_else(|| s3_error!(InternalError, "the stored ETag of a part is damaged"))?);
+        md5.update(&digest.ok_or_else(|| {
+            s3_error!(InternalError, "the stored ETag of a part is damaged: upload the parts again")
+        })?);
     }
     let etag = format!("{}-{}", to_hex(&md5.finalize()), pieces.len());
     let algorithm = upload.record.algorithm.or(pieces[0].stored.part.sum.as_ref().map(|sum| sum.algorithm));

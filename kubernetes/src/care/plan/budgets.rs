@@ -75,8 +75,9 @@ pub(in crate::care) fn judge_chunkservers(facts: &Facts) -> Verdict {
         None => return Verdict::Closed("the leader is counting the replicas".to_owned()),
         Some(chunks) if chunks > 0 && !ignores_files => {
             let cause = cause.unwrap_or_default();
+            let lack = if chunks == 1 { "chunk lacks" } else { "chunks lack" };
             return Verdict::Closed(format!(
-                "{chunks} chunks lack replicas{cause}; `gfs fsck` names their files, except those in `gfs trash list`"
+                "{chunks} {lack} replicas{cause}; `gfs fsck` names the affected files, except those in `gfs trash list`"
             ));
         }
         Some(_) => {}

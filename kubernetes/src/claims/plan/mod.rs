@@ -199,7 +199,7 @@ fn source_volume(world: &World, volume: &Volume) -> Result<Name, Obstacle> {
     // The controller copies as an administrator, and the token of another volume may reach only a part of its files.
     let name = world.own_name(volume).ok_or_else(|| {
         Obstacle::Refused(format!(
-            "the source, {shown}, was not made by a storage class of this gfs: copy its files with a pod"
+            "the source, {shown}, was not made by a storage class of this gfs cluster, so it can't be cloned: copy its files with a pod"
         ))
     })?;
     match world.secrets.contains(&name) {

@@ -34,7 +34,11 @@ pub(super) fn decide(world: &World, claim: &Claim) -> Decision {
     }
     let class = world.classes.iter().find(|class| class.metadata.name == claim.class());
     let class = class.filter(|class| class.provisioner == world.driver).ok_or_else(|| {
-        Obstacle::Waiting(format!("there is no storage class {:?} of {}", claim.class(), world.driver))
+        Obstacle::Waiting(format!(
+            "there is no storage class {:?} with the provisioner {}",
+            claim.class(),
+            world.driver
+        ))
     })?;
     check_supported(claim)?;
     let bytes = size_of(claim)?;
@@ -121,9 +125,9 @@ fn source_of(world: &World, claim: &Claim) -> Result<Option<Source>, Obstacle> {
     match (source.api_group.as_deref().unwrap_or_default(), source.kind.as_str()) {
         ("", "PersistentVolumeClaim") => source_claim(world, namespace, &source.name).map(Some),
         (SNAPSHOT_GROUP, "VolumeSnapshot") => source_snapshot(world, namespace, &source.name).map(Some),
-        (_, kind) => {
-            Err(Obstacle::Waiting(format!("the populator of the kind {kind} has to fill this claim")))
-        }
+        (_, kind) => Err(Obstacle::Waiting(format!(
+            "the claim's data source is of the kind {kind}, so gfs waits for the volume populator of that kind to fill this claim"
+        ))),
     }
 }
 
@@ -154,7 +158,9 @@ fn source_snapshot(world: &World, namespace: &str, name: &str) -> Result<Source,
         content.metadata.name == snapshot.status.bound_volume_snapshot_content_name
             && content.spec.volume_snapshot_ref == snapshot.metadata.link()
     });
-    let content = content.ok_or_else(|| waiting("has no content of this gfs"))?;
+    let content = content.ok_or_else(|| {
+        waiting("has no content of this gfs cluster: no VolumeSnapshotContent of this driver is bound to it")
+    })?;
     if content.metadata.is_deleted() {
         return Err(waiting("is being deleted"));
     }

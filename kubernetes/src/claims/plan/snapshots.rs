@@ -36,7 +36,7 @@ pub(super) fn decide(world: &World, contents: &[Content], content: &Content) -> 
     let handle = content.spec.source.volume_handle.as_deref().unwrap_or_default();
     let volume = world.volumes.get(handle).ok_or_else(|| {
         Obstacle::Refused(format!(
-            "the source, {handle}, is gone or was not made by a storage class of this gfs: delete this snapshot"
+            "the source, {handle}, is gone or was not made by a storage class of this gfs cluster: delete this snapshot"
         ))
     })?;
     let source = source_volume(world, volume)?;

@@ -79,7 +79,7 @@ fn check_unshared(world: &World, name: &Name) -> Result<(), Obstacle> {
     });
     other.map_or(Ok(()), |other| {
         Err(Obstacle::Waiting(format!(
-            "the volume {} leads to the same files, so they stay until it is deleted",
+            "the volume {} leads to the same files as this one, so the files are kept until that volume is deleted, too",
             other.metadata.name
         )))
     })

@@ -141,7 +141,7 @@ fn damaged_backup_error(what: impl std::fmt::Display) -> Error {
 /// Explains why a backup could not be read. `InvalidData` comes from a decrypting reader, and means damage.
 pub fn backup_read_error(error: &io::Error) -> Error {
     if error.kind() == io::ErrorKind::UnexpectedEof {
-        damaged_backup_error("its end is missing")
+        damaged_backup_error("its end is missing, so the file was probably cut off")
     } else if error.kind() == io::ErrorKind::InvalidData {
         damaged_backup_error(error)
     } else {
@@ -185,13 +185,13 @@ impl<Source: Read> BackupReader<Source> {
         read(&mut crc)?;
         let length = u32::from_be_bytes(length) as usize;
         if length > RECORD_BYTES_MAX {
-            return Err(damaged_backup_error("a record is too long"));
+            return Err(damaged_backup_error("a record is too long to have been written by gfs"));
         }
         // Don't allocate `length` bytes at once: if the length is damaged, that may be too much memory.
         let mut body = Vec::new();
         let count = self.source.by_ref().take(length as u64).read_to_end(&mut body);
         if count.map_err(|error| backup_read_error(&error))? < length {
-            return Err(damaged_backup_error("its end is missing"));
+            return Err(damaged_backup_error("its end is missing, so the file was probably cut off"));
         }
         if crc32fast::hash(&body) != u32::from_be_bytes(crc) {
             return Err(damaged_backup_error("a checksum does not match"));

@@ -21,7 +21,10 @@ pub fn generate_files(
     let data_dir = DataDir::open(dir, &*environment.random)?;
     let failed = |error| directory_error(dir, error);
     let store = StateStore::open(&data_dir.state_dir(), CACHE_BYTES, &environment.workers).map_err(failed)?;
-    let last = store.last_applied().0.ok_or_else(|| directory_error(dir, "its state is empty"))?;
+    let last = store
+        .last_applied()
+        .0
+        .ok_or_else(|| directory_error(dir, "it contains no metadata yet: start its master once first"))?;
     let mut ids = GeneratedIds::default();
     for (number, files) in directories.enumerate() {
         let index = LogIndex::from_raw(last.index);

@@ -60,7 +60,7 @@ impl GroupHealth {
             return Ok(());
         }
         Err(Error::bad_argument(format!(
-            "without {} only {left} of {all} masters would answer, and {needed} are needed: first start or remove {}",
+            "without {} only {left} of {all} masters would answer, and {needed} are needed for a quorum: first start or remove {}",
             id.name(),
             silent.join(", ")
         )))
@@ -152,7 +152,7 @@ impl Members {
         match group.member(id) {
             None => Err(not_found(id)),
             Some(member) if !member.voter => Err(Error::bad_argument(format!(
-                "{name} has no vote, so it can't lead: `gfs master promote {name}` gives it one",
+                "{name} has no vote, so it can't become the leader: give it a vote with `gfs master promote {name}` first",
                 name = id.name()
             ))),
             Some(_) => group.check_caught_up(id, self.lag_of(&metrics, id)),

@@ -241,11 +241,12 @@ impl OpenedDirectory {
             StateStore::open(&data_dir.state_dir(), CACHE_BYTES, &environment.workers).map_err(failed)?;
         let (applied, stored) = state.last_applied();
         drop_superseded_tail(&mut log, applied).await.map_err(failed)?;
-        let last = log
-            .shared()
-            .last_log_id()
-            .max(applied)
-            .ok_or_else(|| directory_error(dir, "its log and state are empty"))?;
+        let last = log.shared().last_log_id().max(applied).ok_or_else(|| {
+            directory_error(
+                dir,
+                "its Raft log and its metadata are both empty, so there is nothing to recover",
+            )
+        })?;
         let mut reader = LogReader::new(log.shared().clone());
         let vote = reader.read_vote().await.map_err(failed)?;
         let mut date = read::clock(&state.view())?;
@@ -283,9 +284,9 @@ async fn read_next_entries(reader: &mut LogReader, from: u64) -> Result<Vec<Entr
     let entries = reader.limited_get_log_entries(from, from.saturating_add(PIECE_ENTRIES)).await;
     let entries = entries.map_err(Error::unavailable)?;
     match entries.first() {
-        Some(first) if first.log_id.index != from => {
-            Err(Error::unavailable("the log is damaged: entries are missing between the state and the log"))
-        }
+        Some(first) if first.log_id.index != from => Err(Error::unavailable(
+            "the log is damaged: entries are missing between the last one applied to the metadata and the first one in the log",
+        )),
         Some(_) | None => Ok(entries),
     }
 }
@@ -308,7 +309,11 @@ fn found_group(
     workers: &Workers,
 ) -> Result<(MasterId, Vote)> {
     let (last, _) = store.last_applied();
-    let last = last.ok_or_else(|| Error::bad_argument("can't create a group of masters from empty state"))?;
+    let last = last.ok_or_else(|| {
+        Error::bad_argument(
+            "can't create a group of masters: the backup or data directory contains no metadata",
+        )
+    })?;
     let clock = read::clock(&store.view())?;
     let level = read::cluster_level(&store.view())?;
     let term = last.leader_id.term.max(new.term) + 1;

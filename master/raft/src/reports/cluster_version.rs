@@ -56,7 +56,7 @@ impl OwnReleaseAndVersionLimit {
         let path = dir.join(HELD);
         let unusable = |why: &dyn std::fmt::Display| {
             Error::bad_argument(format!(
-                "can't read the held cluster version from {}: {why}: remove this file to allow the version to rise",
+                "can't read {}, the file that holds the cluster version at a fixed value ({why}): remove this file to allow the version to rise",
                 path.display()
             ))
         };

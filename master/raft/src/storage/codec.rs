@@ -36,7 +36,7 @@ pub(crate) fn from_disk<M: Message + Default>(bytes: impl Into<Bytes>) -> io::Re
         Some(format) => Err(invalid_data(&format!(
             "a stored row has the unknown format {format}: this release reads up to {FORMAT}"
         ))),
-        None => Err(invalid_data("a stored row is empty")),
+        None => Err(invalid_data("a stored row in the master's database is empty")),
     }
 }
 
@@ -51,7 +51,7 @@ pub(crate) fn invalid_data(what: &str) -> io::Error {
 
 /// The value of a field that every valid message has.
 pub(crate) fn required<T>(field: Option<T>) -> io::Result<T> {
-    field.ok_or_else(|| invalid_data("a required field of a stored row or a message is missing"))
+    field.ok_or_else(|| invalid_data("a required field is missing in a row of the master's database or in a message from another master"))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

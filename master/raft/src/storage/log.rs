@@ -140,7 +140,10 @@ enum IfMissing {
 }
 
 fn lost_log_error() -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, "the log is lost")
+    io::Error::new(
+        io::ErrorKind::NotFound,
+        "the log is lost: this master has run before, but its Raft log is missing or empty",
+    )
 }
 
 /// Whether the error is that of a log that is lost, and not an `ENOENT` of the system, which may pass.
@@ -242,8 +245,9 @@ impl LogStore {
         check_log_exists(dir)?;
         let db = open_db(dir, &db_options(IfMissing::Refuse))?;
         let owner = db.get_cf(column_family(&db, META)?, KEY_OWNER).map_err(io::Error::other)?;
-        String::from_utf8(owner.ok_or_else(lost_log_error)?)
-            .map_err(|_| codec::invalid_data("the name of the log's owner is not UTF-8"))
+        String::from_utf8(owner.ok_or_else(lost_log_error)?).map_err(|_| {
+            codec::invalid_data("the Raft log's record of which master it belongs to is not valid UTF-8")
+        })
     }
 
     fn open_with(if_missing: IfMissing, dir: &Path, owner: &str, workers: &Workers) -> io::Result<Self> {

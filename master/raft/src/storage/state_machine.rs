@@ -190,9 +190,9 @@ impl StateMachine {
         }
         let outcome = state::apply(overlay, index, &proposal);
         if outcome.is_damaged() {
-            return Err(
-                poison.record_failure(format!("log entry {index} ({proposal}): the state is damaged"))
-            );
+            return Err(poison.record_failure(format!(
+                "can't apply log entry {index} ({proposal}): the state is damaged in this master's database"
+            )));
         }
         assert!(outcome.reply.is_ok() || outcome.touched.is_empty(), "a refused command changed a chunk");
         Ok((proposal.command, outcome))

@@ -34,7 +34,7 @@ const ROOM_BYTES_MIN: u64 = 64 << 20;
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 fn stalled_error() -> Error {
-    Error::unavailable("the transfer of a checkpoint makes no progress")
+    Error::unavailable("the transfer of a database checkpoint between masters makes no progress")
 }
 
 /// Sends a checkpoint and waits until it is installed.
@@ -115,7 +115,9 @@ struct IncomingFile {
 }
 
 fn invalid_checkpoint_error(what: &str) -> Error {
-    Error::bad_argument(format!("the checkpoint is invalid: {what}"))
+    Error::bad_argument(format!(
+        "the database checkpoint that was received from the leader is invalid: {what}"
+    ))
 }
 
 impl CheckpointReceiver {
@@ -131,13 +133,13 @@ impl CheckpointReceiver {
         meta: SnapshotMeta,
     ) -> Result<CheckpointHandle> {
         while let Some(frame) = next_frame(stream).await? {
-            let part = frame.part.ok_or_else(|| invalid_checkpoint_error("a frame is empty"))?;
+            let part = frame.part.ok_or_else(|| invalid_checkpoint_error("one of its messages is empty"))?;
             if blocking(|| self.process_frame(part))? {
                 fault::try_reach("raft::transfer::received").await?;
                 return Ok(self.finish(meta));
             }
         }
-        Err(invalid_checkpoint_error("it ends before its last frame"))
+        Err(invalid_checkpoint_error("the transfer ended before its last message"))
     }
 
     /// Returns the checkpoint after its last frame was received. The directory is deleted when the last
@@ -153,7 +155,9 @@ impl CheckpointReceiver {
             (Part::File(file), None) => self.begin_file(&file)?,
             (Part::Data(data), Some(mut open)) => {
                 let left = open.left.checked_sub(data.len() as u64);
-                open.left = left.ok_or_else(|| invalid_checkpoint_error("a file is too long"))?;
+                open.left = left.ok_or_else(|| {
+                    invalid_checkpoint_error("a file is too long: it exceeds its announced length")
+                })?;
                 open.hasher.update(&data);
                 open.file.write_all(&data).map_err(Error::unavailable)?;
                 self.open = Some(open);
@@ -164,7 +168,7 @@ impl CheckpointReceiver {
                 return Ok(true);
             }
             (Part::Start(_) | Part::File(_) | Part::Data(_) | Part::End(_) | Part::Done(_), _) => {
-                return Err(invalid_checkpoint_error("its frames are out of order"));
+                return Err(invalid_checkpoint_error("its messages arrived out of order"));
             }
         }
         Ok(false)
@@ -174,7 +178,7 @@ impl CheckpointReceiver {
         check_file_name(&file.name).map_err(|error| invalid_checkpoint_error(&error.to_string()))?;
         if free_bytes_above_headroom(&self.dir.path, ROOM_BYTES_MIN)? < file.length.max(1) {
             return Err(Error::unavailable(
-                "no space for the leader's checkpoint: free some on this master's disk",
+                "no space for the leader's checkpoint (a copy of its database): free some space on this master's disk",
             ));
         }
         if self.files.len() >= FILES_MAX {

@@ -604,7 +604,7 @@ impl PeerConnection {
         let is_left_behind =
             previous.map_or(0, |previous| previous.index) < self.network.left_behind.load(Ordering::Relaxed);
         if is_left_behind && !request.entries.is_empty() {
-            let why = "sending a checkpoint instead of entries that are being purged";
+            let why = "the log entries that this master needs are being purged, so it will get a full checkpoint of the database instead";
             return Err(unreachable_error(Error::unavailable(why)));
         }
         // Guard applied_is_enough: the member may show these entries to a client before this master has applied them.

@@ -57,7 +57,9 @@ impl<T: Clone + Send + 'static> RequestCoalescer<T> {
                 tokio::spawn(run_rounds(self.state.clone(), self.pause, round));
             }
         }
-        answer.await.unwrap_or_else(|_| Err(Error::unavailable("the request was cancelled")))
+        answer.await.unwrap_or_else(|_| {
+            Err(Error::unavailable("the read request was cancelled before the master could answer it"))
+        })
     }
 }
 

@@ -108,7 +108,7 @@ impl Truncations {
                 }
         });
         let (first, within) = place
-            .ok_or_else(|| Error::bad_argument("the parts of the append don't match the file's chunks"))?;
+            .ok_or_else(|| Error::bad_argument("the parts of an append that spans chunks don't match the chunks at the end of the file; this is a bug in the sender"))?;
         let chunks = read::file_chunks(&*view, append.file, first, append.parts.len())?;
         if !chunks.iter().map(|(_, chunk)| chunk.handle).eq(append.parts.iter().map(|(handle, _)| *handle)) {
             return Err(append.changed());

@@ -256,7 +256,9 @@ impl Lengths {
             Ok(())
         };
         let unknown = |why: &dyn std::fmt::Display| {
-            Error::unavailable(format!("can't find out what was last written to {file}: {why}"))
+            Error::unavailable(format!(
+                "can't find out the latest length and modification time of file {file}: {why}"
+            ))
         };
         match tokio::time::timeout(GRANT_TIMEOUT, recording).await {
             Ok(Err(error @ (Error::NoReplica { .. } | Error::GrantPending { .. }))) => Err(unknown(&error)),

@@ -475,7 +475,12 @@ impl GrantDriver {
                     points
                         .push(Point { version: ChunkVersion::from_raw(reply.adopted), serial: reply.serial });
                 }
-                Ok(_) => failed.push((*server, Error::internal("the new chunk version was not stored"))),
+                Ok(_) => failed.push((
+                    *server,
+                    Error::internal(
+                        "a chunkserver did not store the new chunk version that the leader sent it",
+                    ),
+                )),
                 Err(error) => failed.push((*server, self.suspect_if_unusable(*server, error)?)),
             }
         }
@@ -522,7 +527,7 @@ impl GrantDriver {
         };
         let answer = tokio::select! {
             answer = self.context.servers.reconcile(reign, pending.primary, request) => answer,
-            () = self.context.servers.wait_until_silent(pending.primary) => Err(Error::unavailable("the chunk's primary sends no heartbeats")),
+            () = self.context.servers.wait_until_silent(pending.primary) => Err(Error::unavailable("the chunkserver with the chunk's primary replica has stopped sending heartbeats")),
         };
         match answer {
             Ok(reply) => Ok(AdoptedContent {

@@ -318,7 +318,7 @@ impl Copies {
         // The client tries again, since repair may mend the block.
         if let Some(error) = bad_block.filter(|_| copies < enough) {
             return Err(Error::unavailable(format!(
-                "the change needs a copy of a damaged chunk ({error}): see `gfs fsck`"
+                "this change must first copy a chunk, but that chunk is damaged ({error}): see `gfs fsck`"
             )));
         }
         if copies < enough {

@@ -46,7 +46,7 @@ impl OperatorDecisions {
         let members = &chunk.members;
         let refuse = |what: String| Err(Error::bad_argument(what));
         if chunk.confirmed == ChunkVersion::NONE {
-            return refuse(format!("{handle} was never written: there is nothing to decide"));
+            return refuse(format!("chunk {handle} was never written, so it has no replica to accept"));
         }
         let points = read::older_points(&*self.context.log.view(), handle)?;
         // A former member may have all data if no client has got a lease since.
@@ -54,7 +54,9 @@ impl OperatorDecisions {
         let silent = known.iter().filter(|it| it.state == ReplicaState::Away && !points.is_empty());
         let needed: BTreeSet<ServerId> = members.iter().copied().chain(silent.map(|it| it.server)).collect();
         if let Some(other) = given_up.iter().find(|other| !needed.contains(other) || **other == server) {
-            return refuse(format!("can't give up {other}: name a holder of {handle} other than {server}"));
+            return refuse(format!(
+                "can't give up {other}: --given-up must name a server that holds chunk {handle}, and not {server}, whose replica you are accepting"
+            ));
         }
         let mut older = false;
         let pending_base = chunk.pending.iter().flat_map(|pending| &pending.base);
@@ -75,7 +77,7 @@ impl OperatorDecisions {
                         || (has_all_acknowledged_data(chunk, &points, &replica) && !replica.corrupt) =>
                 {
                     return refuse(format!(
-                        "{other} has a whole replica of {handle}: repair needs no decision"
+                        "{other} has a whole replica of {handle}, so automatic repair needs no decision from you"
                     ));
                 }
                 Ok(replica) if *other == server => {
@@ -92,7 +94,7 @@ impl OperatorDecisions {
                 Err(error) => {
                     return refuse(format!(
                         "{other} may have a whole replica of {handle} and does not answer ({error}): \
-                         bring it back, or, if it is lost permanently, add --given-up {other}"
+                         bring that server back. If it is lost permanently, add --given-up {other}"
                     ));
                 }
             }
@@ -129,7 +131,7 @@ impl OperatorDecisions {
         };
         if is_recoverable {
             return refuse(format!(
-                "{handle} has enough replicas or shards of its newest content: repair needs no decision"
+                "{handle} has enough replicas or shards of its newest content, so automatic repair needs no decision from you"
             ));
         }
         if let Some(other) =
@@ -137,7 +139,7 @@ impl OperatorDecisions {
         {
             return refuse(format!(
                 "{other} may have a replica or shard of {handle}, but does not answer or can't read it: \
-                 bring it back, or, if it is lost permanently, add --given-up {other}"
+                 bring that server back. If it is lost permanently, add --given-up {other}"
             ));
         }
         let mut own: Vec<_> = survey.pieces.iter().filter(|piece| piece.id.server == server).collect();
@@ -153,7 +155,7 @@ impl OperatorDecisions {
         }
         let left: Vec<String> = survey.pieces.iter().map(ToString::to_string).collect();
         refuse(format!(
-            "{server} has neither a replica of {handle} nor a shard of a set that can be decoded. Left: {}. Accept another \
+            "{server} has neither a replica of {handle} nor a shard of a set that can be decoded. What is left of the chunk: {}. Accept another \
              server, bring back the disks with the missing shards, or remove the file",
             if left.is_empty() { "nothing".to_owned() } else { left.join(", ") }
         ))
@@ -179,7 +181,7 @@ impl OperatorDecisions {
                 if chunk.version != version {
                     // Another grant was prepared meanwhile, so the operator's decision no longer applies.
                     return Err(Error::bad_argument(format!(
-                        "{handle} got version {} before the decision was carried out: check the chunk again",
+                        "chunk {handle} changed to version {} before the replica could be accepted: check the chunk again with `gfs fsck`",
                         chunk.version
                     )));
                 }

@@ -323,7 +323,7 @@ impl Repairer {
             }
             tokio::time::sleep(REFILL_PAUSE).await;
         }
-        Err(Error::unavailable("a replica or shard still has bad blocks"))
+        Err(Error::unavailable("the repair did not succeed: a replica or shard still has bad blocks"))
     }
 
     /// Guard clone_without_grant: a new replica becomes a member only by joining a grant.
@@ -355,7 +355,9 @@ impl Repairer {
         }
         // A grant succeeds even if its new member has failed, so check that the members have changed as planned.
         if !job.is_done(&before, &after.members) {
-            return Err(Error::unavailable("no new replica was made, or an old one was not removed"));
+            return Err(Error::unavailable(
+                "the repair of a chunk did not finish: no new replica was made, or an old one was not removed",
+            ));
         }
         if job.purpose == RepairPurpose::Blocks {
             self.wait_for_repaired_blocks(&|cluster: &Cluster| {

@@ -167,5 +167,7 @@ async fn first_history(
             Err(error) => why = error.to_string(),
         }
     }
-    Err(Error::unavailable(format!("no other master confirms which chunks can be deleted: {why}")))
+    Err(Error::unavailable(format!(
+        "unused chunks can't be deleted yet, because no other master confirms which chunks can be deleted: {why}"
+    )))
 }

@@ -152,7 +152,7 @@ impl Chunkservers {
                 biased;
                 () = over.cancelled() => Err(Error::NotLeader { leader: None }),
                 reply = reply => reply,
-                () = self.wait_until_silent(server) => Err(Error::unavailable(format!("{server} sends no heartbeats"))),
+                () = self.wait_until_silent(server) => Err(Error::unavailable(format!("{server} sends no heartbeats, so it may be down"))),
             }
         })
     }

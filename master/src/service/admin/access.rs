@@ -201,7 +201,7 @@ impl pb::access_server::Access for AccessService {
             Caller::Invited(invited) if invited == role => KeyProof::Invitation {},
             Caller::Invited(invited) => {
                 let what = format!(
-                    "this invitation is for a {}: `gfs invite {}` makes the right one",
+                    "this invitation is for a {}, not for this kind of server: `gfs invite {}` makes the right one",
                     invited.name(),
                     role.name()
                 );
@@ -227,7 +227,7 @@ impl pb::access_server::Access for AccessService {
         if current_call().caller != Caller::Server(own) {
             // Until the cluster is secured, a server may call without TLS, and so without its certificate. Return a
             // temporary error: the server retries, and its next connection uses TLS.
-            return Err(Error::unavailable("a renewal needs TLS with the current certificate").into());
+            return Err(Error::unavailable("a certificate can only be renewed over a TLS connection that uses the server's current certificate").into());
         }
         Ok(Response::new(self.certify(&request, Role::Chunkserver, KeyProof::Certificate {}).await?))
     }
@@ -314,12 +314,13 @@ impl AccessService {
             match answer.overview.map_or(0, |overview| overview.version) {
                 version if version >= needed => {}
                 0 => {
-                    let why = "its cluster version is unknown: see `gfs volume list`".to_owned();
+                    let why =
+                        "the cluster version of this volume is unknown: see `gfs volume list`".to_owned();
                     return Err(Error::VolumeUnavailable { volume: path.to_string(), why });
                 }
                 version => {
                     let what = format!(
-                        "such a token needs cluster version {needed}, and the volume {path} has {version}: upgrade its masters, or, if it is new, wait until `gfs volume list` shows the higher version"
+                        "such a token needs cluster version {needed}, but the volume {path} has version {version}: upgrade the volume's masters. If the volume is new, wait until `gfs volume list` shows the higher version"
                     );
                     return Err(Error::NotUpgraded { what });
                 }

@@ -85,7 +85,7 @@ impl AdminService {
             return self.check_room_for_drain(server).await.map_err(|error| {
                 let Error::BadArgument { what } = error else { return error };
                 Error::bad_argument(format!(
-                    "no other disk of {server} can take the replicas of {directory}, and {what}"
+                    "no other disk of {server} can take the replicas of {directory}, and other servers can't take them either: {what}"
                 ))
             });
         };

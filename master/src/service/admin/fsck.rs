@@ -144,7 +144,7 @@ impl AdminService {
             Ok(other) => return Err(convert::unexpected_answer_error(&other.applied)),
             Err(Error::VersionMismatch { here, .. }) => {
                 return Err(Error::bad_argument(format!(
-                    "{handle} is at {here}, not at {expected_version}: look at it again with `gfs fsck` before you decide"
+                    "chunk {handle} is at version {here}, not at {expected_version} as you expected: look at it again with `gfs fsck` before you decide"
                 )));
             }
             Err(error) => return Err(error),

@@ -39,7 +39,7 @@ const _: () = assert!(PROGRAMS_TIMEOUT.as_millis() > QUESTION_PERIOD_MAX.as_mill
 /// A program that has just connected again is known only after its next question, which comes within this time.
 const RECONNECTED_TIMEOUT: Duration = Duration::from_secs(7);
 const NOT_FETCHED: &str = "it has not fetched its certificate yet: see its log";
-const SILENT_MASTER: &str = "it does not answer: start it, or remove it";
+const SILENT_MASTER: &str = "it does not answer: start it, or remove it with `gfs master remove`";
 const OUTDATED_MASTER: &str =
     "it has missed a CA rotation: save the output of `gfs invite master` in its --invited file";
 
@@ -95,7 +95,10 @@ impl AccessService {
         }
         self.context.require_leader_at_version(KEY_CHANGES_LEVEL).await?;
         if let Some((Member { id, address, .. }, _)) = others.iter().find(|(_, reply)| reply.is_err()) {
-            let what = format!("{} at {address} does not answer: start it, or remove it", id.name());
+            let what = format!(
+                "master {} at {address} does not answer: start it, or remove it with `gfs master remove`",
+                id.name()
+            );
             // Let the caller try again only if that master may just be busy.
             return Err(if was_slow { Error::unavailable(what) } else { Error::bad_argument(what) });
         }
@@ -195,11 +198,11 @@ impl AccessService {
             let age_ms = last.as_ref().map_or(0, |(_, at)| to_millis(now.since(*at)));
             let report = match last {
                 None if server.alive => Err("it runs an older release: upgrade it"),
-                _ if keys.is_none() && settings.is_some() => {
-                    Err("it has no key, or a revoked one: start it with an invitation, or forget it")
-                }
+                _ if keys.is_none() && settings.is_some() => Err(
+                    "it has no key, or a revoked one: start it with an invitation from `gfs invite chunkserver`, or remove it with `gfs server forget`",
+                ),
                 Some((report, _)) if !server.alive && !status.is_certified(&report) => Err(
-                    "it does not answer: start it, with an invitation if it has missed a CA rotation, or forget it",
+                    "it does not answer: start it, or remove it with `gfs server forget`. If it has missed a CA rotation, it needs a new invitation to start",
                 ),
                 Some((report, _)) => Ok(report),
                 // The server is down, but has got a certificate before: assume that it still has it.
@@ -207,7 +210,7 @@ impl AccessService {
                     certified_by: newest.iter().map(Fingerprint::to_bytes).collect(),
                     ..Default::default()
                 }),
-                None => Err("it does not answer: start it, or forget it"),
+                None => Err("it does not answer: start it, or remove it with `gfs server forget`"),
             };
             status.add_server(id.to_string(), server.address, report, age_ms);
         }
@@ -246,7 +249,7 @@ impl AccessService {
             let Some(first) = names.first() else { return Ok(()) };
             let more = if names.len() > 1 { format!(" and {} more", names.len() - 1) } else { String::new() };
             Err(Error::bad_argument(format!(
-                "this would lock out {first}{more}: `gfs access status` lists them, and {flag} proceeds anyway"
+                "this would lock out {first}{more}: `gfs access status` lists who is affected; add {flag} to proceed anyway"
             )))
         };
         let late = status.servers.iter().find(|server| server.problem == NOT_FETCHED);
@@ -265,7 +268,7 @@ impl AccessService {
         let unconfirmed_user = status.outdated_users.first().filter(|_| age < RECONNECTED_TIMEOUT);
         if let Some(user) = uninformed_user.as_ref().filter(|_| age < PROGRAMS_TIMEOUT).or(unconfirmed_user) {
             return Err(Error::unavailable(format!(
-                "the programs of {user} have not fetched the new CA yet: try again in a minute"
+                "programs that use the token of {user} have not fetched the new CA certificate yet: try again in a minute"
             )));
         }
         let locked_out = status.servers.iter().filter(|server| !server.problem.is_empty());

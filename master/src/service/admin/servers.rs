@@ -346,7 +346,7 @@ impl AdminService {
         if wanted > others {
             let missing = missing((wanted - others) as u64);
             return Err(Error::bad_argument(format!(
-                "{server} has chunks that need {wanted} {pieces}, and only {others} other chunkservers can take them: {missing}"
+                "{server} has chunks that need {wanted} {pieces}, and only {others} other chunkservers can take them: {missing}; add chunkservers first"
             )));
         }
         let unplaced = free_space.unplaced_bytes().max(if rest.is_some() { excess } else { 0 });
@@ -354,7 +354,7 @@ impl AdminService {
             let mib = unplaced.div_ceil(1 << 20);
             let count = unplaced.div_ceil(size.max(1));
             return Err(Error::bad_argument(format!(
-                "{server} has {mib} MiB more than fits on the other chunkservers; servers of this size to add: {count}"
+                "{server} has {mib} MiB more than fits on the other chunkservers: add capacity first; servers of this size to add: {count}"
             )));
         }
         racks.check_accepted(&self.context.view())

@@ -267,7 +267,7 @@ impl AdminService {
             return Ok(());
         }
         Err(Error::bad_argument(format!(
-            "{id} may have the last replica or a needed shard of {last} or more chunks, which `gfs fsck` names: bring it back, or accept their loss with --give-up"
+            "{id} may have the last replica or a needed shard of {last} or more chunks, which `gfs fsck` names: bring the server back, or accept the loss of these chunks with --give-up"
         )))
     }
 }

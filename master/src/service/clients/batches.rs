@@ -37,7 +37,8 @@ impl FileService {
         trails: &[u64],
         audit: AuditPart<Part>,
     ) -> Result<CommittedBatch, Status> {
-        let error = Error::unavailable("the caller hung up");
+        let error =
+            Error::unavailable("the caller disconnected or cancelled the call before it was answered");
         let mut unaudited = UnauditedParts { context: &self.context, parts, trails, audit, error };
         let committed = self.context.propose_mutation(request, command).await;
         let CommittedCommand { rev, applied } =

@@ -404,7 +404,8 @@ impl pb::master_server::Master for MasterService {
         let request = request.into_inner();
         let replicas = request.replicas;
         if !(1..=REPLICATION_MAX).contains(&replicas) {
-            let what = format!("the number of replicas that writes need must be 1 to {REPLICATION_MAX}");
+            let what =
+                format!("the minimum number of replicas that a write needs must be 1 to {REPLICATION_MAX}");
             return Err(Error::bad_argument(what).into());
         }
         let rev =

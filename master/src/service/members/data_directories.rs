@@ -32,7 +32,11 @@ pub(crate) fn parse_directories(request: &pb::RegisterRequest) -> Result<Reporte
             "a chunkserver can have at most {DIRECTORIES_MAX} data directories"
         )));
     }
-    let bad = || Error::bad_argument("a data directory was registered without a valid uuid or stamp");
+    let bad = || {
+        Error::bad_argument(
+            "the chunkserver's registration lists a data directory without a valid uuid or start marker; this is a bug in the sender",
+        )
+    };
     let directory = |directory: &pb::DataDirectory| {
         let uuid = Uuid::from_slice(&directory.uuid)?;
         let stamps: Vec<Uuid> =
@@ -115,7 +119,7 @@ impl ReportedDirectories {
                 self.directories.iter().find(|(directory, _)| was_mounted(directory))
             {
                 return Err(Error::bad_argument(format!(
-                    "the data directory {} of {} was on a disk of its own and is on the root disk now: mount the disk and \
+                    "the data directory {} of {} used to be on a disk of its own, but is on the root file system now: mount the disk and \
                      start again, or give a new server another directory",
                     directory.path, server.server
                 )));

@@ -297,7 +297,7 @@ impl RegistryService {
                 |row: &Server| (row.uuid, &row.address, &row.rack) == (uuid, &request.address, &request.rack);
             let row = by_id.filter(is_copied);
             let row = row.ok_or_else(|| {
-                Error::unavailable("the root group has not told this volume about the chunkserver yet")
+                Error::unavailable("this volume's masters have not yet heard of this chunkserver from the root group of masters")
             })?;
             return self.admit_process(&row, request).map(|()| row.server);
         }
@@ -400,7 +400,7 @@ impl RegistryService {
                     || self.context.soft.with(|cluster, _, now| cluster.servers.is_alive(*other, now)))
             {
                 return Err(Error::unavailable(format!(
-                    "{other} may still run with {path}, or with the directory of which it is a copy: waiting until \
+                    "{other} may still run with the data directory {path}, or with the directory that it was copied from: waiting until \
                      that server has stopped responding, or has started without it"
                 )));
             }
@@ -589,8 +589,8 @@ fn admission_to_result(server: ServerId, admission: Admission, address: &str) ->
         Admission::Refused(at) => {
             tracing::warn!(%server, address, registered = at, "refusing a second server with the same identity");
             Err(Error::bad_argument(format!(
-                "{server} runs at {at} already, so this data directory is a copy of its directory: stop that server to \
-                 run it here, or start with an empty directory to add a new server; if this is another of its disks, run \
+                "{server} runs at {at} already, so this data directory is a copy of its directory: to move that server here, stop it first. \
+                 To add a new server, start with an empty directory. If this is another of its disks, run \
                  `gfs detach-disk` on it first"
             )))
         }

@@ -83,7 +83,7 @@ fn parse_coding_rule(pb::CodingRule { code, after_ms, racks }: pb::CodingRule) -
     if racks.is_some_and(|racks| racks > u32::from(code.parity())) {
         let most = code.parity();
         return Err(Error::bad_argument(format!(
-            "the code {code} can't survive that many lost racks: choose at most racks={most}, or more parity shards"
+            "the erasure code {code} can't survive that many lost racks: choose at most racks={most}, or a code with more parity shards"
         )));
     }
     Ok(CodingRule { code: Some(code), after_ms, racks })

@@ -99,7 +99,7 @@ pub(crate) fn entry_reply(CommittedCommand { rev, applied }: CommittedCommand) -
 }
 
 pub(crate) fn unexpected_answer_error(applied: &Applied) -> Error {
-    Error::internal(format!("a command got an unexpected answer: {applied}"))
+    Error::internal(format!("a metadata change produced an unexpected result: {applied}"))
 }
 
 pub(crate) fn parse_report(request: &pb::ReportRequest) -> Result<Report> {
@@ -162,7 +162,7 @@ pub(crate) fn check_address(address: &str) -> Result<()> {
 /// The nonce of a new session. A repeated request has the same nonce, and gets the same session.
 pub(crate) fn parse_nonce(request: &pb::OpenSessionRequest) -> Result<[u8; 16]> {
     let nonce = request.nonce.as_ref().try_into();
-    nonce.map_err(|_| Error::bad_argument("the nonce of a session must have 16 bytes"))
+    nonce.map_err(|_| Error::bad_argument("the random number (nonce) in a request to open a session must have 16 bytes; this is a bug in the sender"))
 }
 
 /// A request for a lease must name a file. A handle is not enough: its chunk may belong to no file any more.

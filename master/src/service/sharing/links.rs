@@ -58,7 +58,7 @@ impl SharingService {
         };
         if !wanted.key.is_empty() && (limited_viewer().is_some() || Name::parse(&wanted.key).is_err()) {
             return Err(Error::Denied {
-                what: "only a gateway can make a share link for one of its keys".to_owned(),
+                what: "only a gateway can make a share link on behalf of an S3 access key, and the key's name must be valid".to_owned(),
             });
         }
         if !(Duration::from_secs(1)..=LINK_LIFETIME_MAX).contains(&Duration::from_millis(wanted.lifetime_ms))
@@ -90,7 +90,7 @@ impl SharingService {
             let view = self.context.view();
             let user = access::user(&view, &request.user)?.filter(|row| row.user.id == request.token);
             let user =
-                user.ok_or_else(|| Error::unavailable("the masters have another token for this user"))?.user;
+                user.ok_or_else(|| Error::unavailable("can't make the share link: the token in the request is not this user's current token"))?.user;
             let name =
                 (wanted.directory != 0).then(|| (EntryId::from_raw(wanted.directory), wanted.name.as_str()));
             find_way(&view, &user, file, name)?

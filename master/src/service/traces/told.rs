@@ -57,7 +57,9 @@ impl Told {
 
     fn add_interface(&mut self, token: u64, mut report: pb::DoorReport) -> Result<()> {
         if !matches!(&*report.kind, "gateway" | "mount") {
-            return Err(Error::bad_argument("only a gateway or a mount can send this status report"));
+            return Err(Error::bad_argument(
+                "only a gateway or a mount may report its status to the masters with this call",
+            ));
         }
         [&mut report.name, &mut report.release].into_iter().for_each(make_harmless);
         crate::overview::reported_tasks::limit_tasks(&mut report.tasks);

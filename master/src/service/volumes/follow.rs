@@ -40,7 +40,9 @@ impl VolumeService {
             return Err(Error::from(&VolumeRefusal::OldNews {}));
         }
         let news: RootNews = decode(&request.news).map_err(|error| {
-            Error::bad_argument(format!("can't read the update of the root group: {error}"))
+            Error::bad_argument(format!(
+                "can't read the update that the root group of masters sent to this volume: {error}"
+            ))
         })?;
         let is_contact = matches!(news, RootNews::Contact { .. });
         if self.needs_command(&own, position, &news)? {
@@ -93,7 +95,7 @@ impl VolumeService {
         let has_lasting_key =
             access.is_some_and(|access| !access.is_temporary() || access.authorities.len() > 1);
         if may_be_plain && has_lasting_key && !self.context.access.gate.note_masters_certified() {
-            return Err(busy_error("the volume", "its masters are switching to TLS"));
+            return Err(busy_error("the volume", "the volume's masters are switching to TLS"));
         }
         Ok(())
     }
@@ -110,7 +112,7 @@ impl VolumeService {
                 return if has_settings { self.context.put_access_into_effect().await } else { Ok(()) };
             }
         }
-        Err(busy_error("the volume", "it is removing users"))
+        Err(busy_error("the volume", "the volume's masters are still removing deleted users"))
     }
 
     pub(super) async fn describe_own_volume(&self) -> Result<pb::DescribeVolumeReply> {

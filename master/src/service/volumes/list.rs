@@ -59,7 +59,8 @@ impl VolumeService {
         let path = convert::parse_path(&request.path)?;
         let cluster =
             ClusterId::from_hex(&request.cluster).filter(|cluster| *cluster != self.context.node.cluster());
-        let cluster = cluster.ok_or_else(|| Error::bad_argument("the volume has no valid cluster id"))?;
+        let cluster = cluster
+            .ok_or_else(|| Error::bad_argument("the volume in the request has no valid cluster id"))?;
         convert::check_address(&request.address)?;
         self.context.check_cluster(&request.root_cluster)?;
         let list = self.newest_list().await?;
@@ -87,11 +88,11 @@ impl VolumeService {
     /// The number for a new volume at `path`.
     fn choose_group(&self, list: &VolumeList, path: &FilePath) -> Result<Group> {
         if !self.context.soft.has_all_reports()? {
-            return Err(busy_error("the leader", "chunkservers are still reporting"));
+            return Err(busy_error("the leader", "chunkservers are still reporting their chunks"));
         }
         if self.volumes.unlisted_volumes()?.iter().any(|volume| volume.path == *path) {
             return Err(Error::bad_argument(format!(
-                "the chunkservers have a volume {path} already: `gfs volume attach {}` attaches it again",
+                "the chunkservers still hold data of a volume {path}: to use that volume again, run `gfs volume attach {}`",
                 shell_quote(path.as_str())
             )));
         }
@@ -153,10 +154,10 @@ impl VolumeService {
         });
         let asked: Vec<_> = asked.collect();
         if asked.is_empty() {
-            return Err(Error::bad_argument("no master of the volume is known"));
+            return Err(Error::bad_argument("no address is known for any master of the volume"));
         }
         let answer = tokio::time::timeout(ASK_TIMEOUT, futures::future::select_ok(asked)).await;
-        let (reply, _) = answer.map_err(|_| Error::unavailable("its masters don't answer"))??;
+        let (reply, _) = answer.map_err(|_| Error::unavailable("the volume's masters don't answer"))??;
         Ok((Volume::try_from(&reply.volume.unwrap_or_default())?, reply.root_cluster))
     }
 
@@ -187,7 +188,7 @@ impl VolumeService {
         }
         if !found.state.is_in_tree() {
             return refuse(format!(
-                "have removed the volume {path}: make a new one with `gfs master create`"
+                "have removed the volume {path}: make a new volume with `gfs master create`"
             ));
         }
         let listed = list

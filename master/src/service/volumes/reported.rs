@@ -63,14 +63,14 @@ impl VolumeUpdater {
     pub(super) fn check_not_replaced(&self, row: &VolumeRow, has_servers: bool) -> Result<()> {
         if let Some(later) = self.successor_of(row) {
             return Err(Error::unavailable(format!(
-                "after the root group's backup, its masters were replaced by {}: run `gfs volume attach {}`",
+                "the volume's masters were replaced by {} after the backup from which the root group was restored: run `gfs volume attach {}`",
                 later.masters.join(","),
                 shell_quote(row.path.as_str())
             )));
         }
         let is_reported = self.reported.lock().0.contains_key(&(row.group, row.cluster));
         if has_servers && !is_reported && !self.context.soft.servers_had_time_to_register() {
-            return Err(busy_error("the leader", "chunkservers are still reporting"));
+            return Err(busy_error("the leader", "chunkservers are still reporting their chunks"));
         }
         Ok(())
     }

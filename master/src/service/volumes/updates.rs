@@ -342,7 +342,11 @@ impl VolumeUpdater {
         if settings.serial.raw() < serial && serial < rows.position.index {
             let authority = settings.authorities.first().cloned();
             let change = AccessChange::Prepare {
-                authority: authority.ok_or_else(|| Error::internal("the cluster has no CA"))?,
+                authority: authority.ok_or_else(|| {
+                    Error::internal(
+                        "can't pass the security settings on to a volume: the cluster has no CA certificate",
+                    )
+                })?,
                 pass_root: settings.pass_root.clone(),
                 is_closed: settings.is_closed,
                 servers: Vec::new(),

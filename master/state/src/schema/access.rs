@@ -315,7 +315,7 @@ impl From<&AccessRefusal> for gfs_proto::Error {
             ),
             AccessRefusal::TokenInUse {} => Self::bad_argument("another user has this token: make a new one"),
             AccessRefusal::OtherKind { name } => Self::bad_argument(format!(
-                "the user {name} is of another kind, which only a new token can change: use `gfs user add {name} --replace`"
+                "the user {name} is of another kind than requested, and changing a user's kind needs a new token: use `gfs user add {name} --replace`"
             )),
             AccessRefusal::LinksAreOff {} => Self::Denied {
                 what: "share links are turned off: an administrator can run `gfs access share-links on`"

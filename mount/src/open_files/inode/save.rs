@@ -364,7 +364,10 @@ impl Inode {
         };
         let unconfirmed = content.hand_over_unconfirmed_append(stored_length);
         let is_fenced = self.usage.lock().fenced.is_some();
-        self.discard_unsaved(&mut content, &Cause::unavailable("the mount has ended").into());
+        self.discard_unsaved(
+            &mut content,
+            &Cause::unavailable("the mount has ended before the changes were stored").into(),
+        );
         Some(UnstoredChanges { writes, appended, unconfirmed, is_fenced })
     }
 }

@@ -125,7 +125,9 @@ pub async fn enroll(
 
 /// Fetches new certificates for the present key. The network of `environment` must be [`Gate::net`].
 pub async fn renew(gate: &Gate, environment: &Environment, applicant: &Applicant) -> Result<()> {
-    let key = gate.key().ok_or_else(|| Error::internal("this server has no key to renew"))?;
+    let key = gate
+        .key()
+        .ok_or_else(|| Error::internal("can't renew this server's certificate: the server has no key yet"))?;
     let request = applicant.request(&key)?;
     let ask = |master: gfs_transport::leader::Master| {
         let request = request.clone();

@@ -420,13 +420,13 @@ async fn encrypt(
     address: &str,
 ) -> io::Result<Connection> {
     let handshake = tls.connector.shake_hands(plain).await.map_err(|error| {
-        let why = format!("{address} does not answer with TLS ({error}), and this server's cluster has keys");
+        let why = format!("{address} does not answer with TLS ({error}), but this server's cluster has keys and so needs TLS");
         io::Error::new(error.kind(), why)
     })?;
     let server = handshake.verify(&policy.authorities, None).map_err(|_| {
         login_error(format!(
-            "{address} has a certificate of another CA: does it belong to another cluster, or has one of the two \
-             servers missed a CA rotation? Then that one needs a new invitation (--invited FILE)"
+            "{address} has a certificate of another CA: either it belongs to another cluster, or one of the two \
+             servers has missed a CA rotation. A server that has missed one needs a new invitation (--invited FILE)"
         ))
     })?;
     if policy.revoked.contains(&server.key) {

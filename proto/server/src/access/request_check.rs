@@ -97,7 +97,9 @@ struct AdmittedCall<'a> {
 
 impl Drop for AdmittedCall<'_> {
     fn drop(&mut self) {
-        let outcome = self.outcome.take().unwrap_or_else(|| Err(Error::unavailable("the caller hung up")));
+        let outcome = self.outcome.take().unwrap_or_else(|| {
+            Err(Error::unavailable("the caller disconnected or cancelled the call before it was answered"))
+        });
         self.server.record_call(&self.call, self.method, Some(&self.notes), outcome.err().as_ref());
     }
 }

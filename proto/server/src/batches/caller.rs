@@ -125,7 +125,7 @@ impl BatchingClient {
                     return;
                 }
                 Err(status) => Error::from(status),
-                Ok(()) => Error::unavailable("the server has ended a batch without answering this call"),
+                Ok(()) => Error::unavailable("the server finished a batch of calls without answering this one"),
             },
             () = all_gave_up => return,
         };

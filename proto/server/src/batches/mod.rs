@@ -54,7 +54,7 @@ macro_rules! grant_steps {
                 let request = Message::decode(call.request).map_err(Error::bad_argument)?;
                 return Ok(handlers.$call(Request::new(request)).await?.into_inner().encode_to_vec());
             })*
-            Err(Error::bad_argument(format!("{} can't contain this call", batch.name())))
+            Err(Error::bad_argument(format!("this kind of call can't be sent in a batch of type {}", batch.name())))
         }
     };
 }

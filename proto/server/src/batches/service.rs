@@ -36,7 +36,9 @@ struct BatchService<T>(Arc<T>);
 impl<T: Chunkserver> BatchService<T> {
     fn answer(&self, method: Method, batch: pb::CallBatch) -> Result<Response<Answers>, Status> {
         if call_log::running().is_some() {
-            return Err(Status::unimplemented("this server logs each call, so it accepts no batches"));
+            return Err(Status::unimplemented(
+                "this server runs with --call-log, so it accepts only single calls and no batches",
+            ));
         }
         if batch.calls.len() > CALLS_MAX {
             let (size, limit) = (batch.calls.len() as u64, CALLS_MAX as u64);

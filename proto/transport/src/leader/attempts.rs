@@ -117,9 +117,10 @@ impl<'a> Attempts<'a> {
         let was_cut_short = matches!(failure, Failure::TimedOut) && budget < REQUEST_TIMEOUT;
         let error = match failure {
             Failure::Error(error) => error,
-            Failure::TimedOut if was_cut_short => {
-                Error::unavailable(format!("{address} had only {} ms to answer", budget.as_millis()))
-            }
+            Failure::TimedOut if was_cut_short => Error::unavailable(format!(
+                "{address} had only {} ms to answer before the call's timeout, and did not answer",
+                budget.as_millis()
+            )),
             Failure::TimedOut => silence(),
             Failure::Overtaken => {
                 self.last = Some(silence());

@@ -89,7 +89,9 @@ impl Links {
         timeout: Duration,
     ) -> Result<()> {
         let [first, rest @ ..] = chain else {
-            return Err(Error::bad_argument("the request to push data names no servers"));
+            return Err(Error::bad_argument(
+                "the request that uploads data for a write names no servers to send it to",
+            ));
         };
         let meta = pb::PushMeta {
             data_id: data.bytes().to_vec().into(),

@@ -327,7 +327,7 @@ impl TokenNet {
             }
         }
         Err(login_error(format!(
-            "the token or invitation is not for the cluster at {address}, or is older than its CA: ask the \
+            "the token or invitation is not for the cluster at {address}, or was made before that cluster's CA was rotated: ask the \
              administrator for a new one"
         )))
     }

@@ -69,7 +69,7 @@ impl Method {
     fn check_stranger(self, mode: Mode) -> Result<()> {
         match mode {
             Mode::Prepared if self.allowed() == Allowed::KeyHolders => Err(Error::NotLoggedIn {
-                what: "this needs the token of an administrator, because the cluster has keys: run \
+                what: "this needs the token of an administrator, because the cluster has security keys: run \
                        `gfs login --data DIRECTORY` on the machine of a master"
                     .to_owned(),
             }),

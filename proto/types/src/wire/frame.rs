@@ -191,7 +191,9 @@ impl Frame {
         Self { head: Head::new(Kind::Failed, request), meta: error.to_wire().into(), crcs: Vec::new() }
     }
     pub fn meta<M: Message + Default>(&self) -> Result<M, Error> {
-        M::decode(self.meta.clone()).map_err(|error| Error::bad_argument(format!("frame metadata: {error}")))
+        M::decode(self.meta.clone()).map_err(|error| {
+            Error::bad_argument(format!("can't decode the metadata of a network message: {error}"))
+        })
     }
     /// This frame, or the error it carries if its kind is [`Kind::Failed`].
     #[inline]
@@ -353,7 +355,9 @@ struct ParsedHead {
 
 fn parse_head(bytes: &[u8; HEAD_BYTES]) -> io::Result<ParsedHead> {
     if bytes[..4] != MAGIC {
-        return Err(invalid_data("not a frame: wrong magic number"));
+        return Err(invalid_data(
+            "the received data is not a message of the chunkserver protocol: wrong magic number",
+        ));
     }
     if bytes[4] != VERSION {
         return Err(invalid_data(&format!("unknown frame version {}", bytes[4])));
@@ -376,7 +380,7 @@ fn parse_head(bytes: &[u8; HEAD_BYTES]) -> io::Result<ParsedHead> {
     let crc_count = u32_at(bytes, 44);
     let payload_length = head.payload_length();
     if meta_length > META_BYTES_MAX || crc_count > CRC_COUNT_MAX || payload_length > PAYLOAD_BYTES_MAX {
-        return Err(invalid_data("a length in the frame's header is over its limit"));
+        return Err(invalid_data("a length in the header of a network message is over its limit"));
     }
     if crc_count as usize != block_pieces(head.offset, payload_length).count() {
         return Err(invalid_data("the number of checksums does not match the payload"));

@@ -278,7 +278,7 @@ async fn each_group_of_a_secured_cluster_is_restored_alone() {
     cluster.restart(&master).unwrap();
     until_readable(&cluster, "/data/photos/b").await;
     refusal(&run(&cluster, "stat /data/photos/later"), 3);
-    until_printed(&cluster, "fsck --orphans", &["don't know: 1"]).await;
+    until_printed(&cluster, "fsck --orphans", &["1 chunk that the masters don't know"]).await;
 
     // The root group's backup knows the first volume at its old address, and not the second one.
     cluster.add_volume("/logs", 1).await.unwrap();

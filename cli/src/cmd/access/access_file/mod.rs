@@ -92,7 +92,7 @@ pub(crate) async fn apply(top: &TopSettings, args: &AccessApply) -> Result<()> {
     let file = AccessFile::read(&path, &root)?;
     if args.prune && file.description == Description::default() {
         return Err(usage_error(
-            "the file is empty, so --prune would remove all users and keys: check the command that has written it",
+            "the file is empty, so --prune would remove all users and keys: check the command that wrote the file",
         ));
     }
     let connected =
@@ -104,7 +104,7 @@ pub(crate) async fn apply(top: &TopSettings, args: &AccessApply) -> Result<()> {
 async fn wait_for_other_runs(fs: &Gfs) -> Result<Option<Lock>> {
     match fs.lock(LOCK_FILE).parents().wait(LOCK_TIMEOUT).await {
         Err(error) if error.kind() == ErrorKind::Locked => {
-            Err(error).context("another `gfs access apply` is running: try again when it has ended")
+            Err(error).context("another `gfs access apply` is running: try again when it has finished")
         }
         taken => Ok(taken.ok()),
     }

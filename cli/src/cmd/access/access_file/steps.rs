@@ -142,7 +142,9 @@ async fn make_bucket(fs: &Gfs, root: &str, name: &str, access: &BucketAccess) ->
     if access.settings.iter().any(Setting::has_deny) {
         let unfinished = join_path(root, &format!("{UNFINISHED_PREFIX}{name}"));
         let removed = fs.remove(&unfinished).only_directory().forever().await.if_found();
-        removed.with_context(|| format!("can't remove {unfinished}, which an interrupted run has left"))?;
+        removed.with_context(|| {
+            format!("can't remove {unfinished}, which an interrupted run has left behind")
+        })?;
         let directory = fs.make(&unfinished, new).await?;
         bucket_configuration::narrow(fs, name, &directory, &access.settings).await?;
         fs.rename(&unfinished, &path).await?;

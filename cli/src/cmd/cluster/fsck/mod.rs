@@ -305,7 +305,8 @@ impl Checker<'_> {
         let mut unchecked = std::mem::take(&mut self.silences);
         let mut first = unchecked.first().map(|(_, error)| error.clone().into());
         for Volume { path, .. } in self.session.fs.admin().unlisted_volumes().await? {
-            let why = "chunkservers have its chunks, but the root group does not list it".to_owned();
+            let why =
+                "chunkservers store chunks of this volume, but the root group does not list it".to_owned();
             let error = Error::from(Cause::VolumeUnavailable { volume: path.clone(), why });
             let step = format!("start its masters, and run `gfs volume attach {}`", shell_quote(&path));
             first.get_or_insert_with(|| exit::with_advice(error.clone(), &step));
@@ -559,7 +560,10 @@ async fn retry_until_counted<T>(
     };
     let waited = tokio::time::timeout(COUNT_TIMEOUT, counted).await;
     waited.unwrap_or_else(|_| {
-        Err(Cause::unavailable("the leader still waits for the reports of chunkservers").into())
+        Err(Cause::unavailable(
+            "the leader still waits for the chunkservers to report their replicas: try again later",
+        )
+        .into())
     })
 }
 

@@ -23,7 +23,7 @@ pub(super) async fn list(session: &Session) -> Result<()> {
         }
     }
     if !session.json {
-        print_line(&format!("chunks that the masters don't know: {count}"))?;
+        print_line(&format!("{} that the masters don't know", gfs_proto::text::count_of(count, "chunk")))?;
     }
     Ok(())
 }

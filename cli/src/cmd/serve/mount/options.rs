@@ -141,7 +141,7 @@ impl MountRequest {
                 || IGNORED_BEGINNINGS.iter().any(|beginning| option.starts_with(beginning)) => {}
             _ => {
                 return Err(usage_error(format!(
-                    "-o {option}: there is no such option; known are allow_other, fast_close, local_locks, group_write, \
+                    "-o {option}: there is no such option; the options are allow_other, fast_close, local_locks, group_write, \
                      memory=SIZE, timeout=TIME, token_file=FILE, metrics=HOST:PORT, unsaved_directory=DIR and those that \
                      `man mount` lists for all file systems"
                 )));

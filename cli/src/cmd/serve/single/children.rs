@@ -81,7 +81,9 @@ impl ServerPlan<'_> {
         );
         let address = match server.role {
             Role::Master => {
-                let address = master.as_ref().context("this drive has no master")?;
+                let address = master
+                    .as_ref()
+                    .context("internal error: a master was to be started on a drive that has none")?;
                 command.arg("--data").arg(directory.master());
                 command.arg("--invite-file").arg(directory.invitation());
                 let joined = self.drives.usable.iter().filter_map(Drive::joined_master);

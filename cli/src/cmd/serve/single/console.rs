@@ -24,7 +24,10 @@ pub(super) async fn start(
     stop: CancellationToken,
 ) -> Result<()> {
     let listener = bind_listener("--console-address", &wanted.listen).await?;
-    let token_file = gateway.readable_token_file().cloned().context("the gateway has no token")?;
+    let token_file = gateway
+        .readable_token_file()
+        .cloned()
+        .context("can't start the web UI, because the gateway has no token file")?;
     let fs = Gfs::connect(&gateway.masters).patience(TIMEOUT).token_file(&token_file).await?;
     let (address, root) = (address_in_links(&wanted.listen, &listener)?, gateway.root.as_str().to_owned());
     let mut config = Config { address, url: wanted.url, buckets: root.clone(), tls: None };

@@ -126,7 +126,7 @@ impl Drives {
         } else if drives.usable.iter().all(|drive| drive.joined_master().is_none()) {
             let first = drives.unusable.into_iter().next();
             return Err(first.map_or_else(
-                || anyhow!("none of the first drives has a master's data: list all drives in --data"),
+                || anyhow!("none of the usable drives has a master's data, which is kept on the first drives: list all drives in --data"),
                 |drive| drive.error,
             ));
         }

@@ -66,7 +66,7 @@ impl Roster {
         if paths.len() < count {
             let path = own.first().map_or(paths[0], |index| paths[*index]).display();
             return Err(usage_error(format!(
-                "{path} belongs to a store of {count} drives: give all of them, also those that have failed"
+                "{path} belongs to a store of {count} drives: give all of them, including those that have failed"
             )));
         }
         let mut order = vec![None; paths.len()];

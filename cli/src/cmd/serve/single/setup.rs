@@ -94,7 +94,7 @@ impl Setup<'_> {
 
     /// Tries the certificate of each master, because one may be damaged or outdated.
     async fn make_token(&self, running: &[&Drive]) -> Result<Token> {
-        let mut last_error = anyhow!("no master runs");
+        let mut last_error = anyhow!("can't make a token, because no master is running");
         for drive in running {
             match make_administrator(
                 &drive.directory.master(),
@@ -120,7 +120,7 @@ impl Setup<'_> {
     ) -> Result<()> {
         let prepared = repeat_while_unavailable(self.awaited_leader(), async || {
             self.ensure_gateway_token(fs).await?;
-            ensure_root_key(fs, key).await.context("can't store the key")?;
+            ensure_root_key(fs, key).await.context("can't store the root access key")?;
             // Before the buckets, so that these are never open.
             Box::pin(access.apply(fs)).await?;
             ensure_buckets(fs, &access.root, buckets).await

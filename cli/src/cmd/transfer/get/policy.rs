@@ -231,7 +231,7 @@ impl Policy for Fetch {
             return if self.archive {
                 Ok(None)
             } else {
-                Err(usage_error("neither a file nor a directory: -a copies it"))
+                Err(usage_error("this is neither a file nor a directory: add -a to copy it"))
             };
         }
         let link = pair.present.as_ref().filter(|present| present.attributes.is_symlink());

@@ -153,7 +153,10 @@ impl Round {
             self.fs.change(copy, Quota::default().to_changes()).await?;
         }
         let quotas = &mut self.found.lock().quotas;
-        ensure!(quotas.len() < QUOTAS_MAX, "more than {QUOTAS_MAX} directories have quotas");
+        ensure!(
+            quotas.len() < QUOTAS_MAX,
+            "more than {QUOTAS_MAX} directories of the source have quotas, which is more than `gfs volume fill` can copy"
+        );
         quotas.extend(wanted.map(|quota| (copy, quota)));
         Ok(())
     }

@@ -68,8 +68,10 @@ impl ClosedTop {
         if is_closed(&top) && top.extended.get(MARK).is_some_and(|mark| mark == self.mark.as_bytes()) {
             return Ok(top);
         }
-        let what =
-            format!("another `gfs volume fill` has taken {} over, or it was opened to users", self.path);
+        let what = format!(
+            "another `gfs volume fill` has taken {} over, or the volume was opened to users meanwhile",
+            self.path
+        );
         Err(error_with_advice(exit::OTHER, what, "let the other command finish"))
     }
 

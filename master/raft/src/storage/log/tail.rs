@@ -84,7 +84,7 @@ impl LogTail {
             let expected = self.last.map_or(entry.log_id.index, |last| last.index + 1);
             if entry.log_id.index != expected {
                 return Err(codec::invalid_data(&format!(
-                    "log entry {} does not follow the last entry, {:?}",
+                    "can't append to the Raft log: entry {} does not directly follow the last entry, {:?}",
                     entry.log_id, self.last
                 )));
             }

@@ -62,7 +62,7 @@ pub(super) fn check_and_repair(dir: &Path) -> io::Result<()> {
             WalCondition::SyncedDamaged { at } => {
                 let path = path.display();
                 return Err(damaged_log_error(format!(
-                    "{path} is damaged at byte {at}, although that part was synced"
+                    "{path} is damaged at byte {at}, although that part was synced to the disk: a crash can't explain this"
                 )));
             }
             WalCondition::EndDamaged { intact } if is_newest && has_unwritten_sector(&file, intact)? => {

@@ -128,7 +128,9 @@ pub(crate) fn check_file_name(name: &str) -> io::Result<()> {
     if is_plain && name != MANIFEST {
         Ok(())
     } else {
-        Err(codec::invalid_data("bad file name in a checkpoint"))
+        Err(codec::invalid_data(
+            "a checkpoint (a copy of the master's database) contains a file with an invalid name",
+        ))
     }
 }
 
@@ -206,8 +208,11 @@ pub(super) fn write_manifest(path: &Path, meta: &SnapshotMeta, files: &[Checkpoi
 /// the files are sent.
 pub(crate) fn open_checkpoint(path: &Path) -> io::Result<CheckpointHandle> {
     let manifest = path.join(MANIFEST);
-    let bytes = none_if_absent(&manifest, fs::read(&manifest))?
-        .ok_or_else(|| codec::invalid_data("a checkpoint has no manifest"))?;
+    let bytes = none_if_absent(&manifest, fs::read(&manifest))?.ok_or_else(|| {
+        codec::invalid_data(
+            "a checkpoint (a copy of the master's database) has no manifest that lists its files",
+        )
+    })?;
     let (body, crc) = bytes
         .split_last_chunk::<4>()
         .ok_or_else(|| codec::invalid_data("a checkpoint's manifest is too short"))?;

@@ -77,8 +77,11 @@ impl Comparisons {
         let (view, cache) = {
             let mut history = self.0.lock();
             let kept = history.kept.iter_mut().find(|kept| kept.index == index);
-            let gone =
-                || Error::unavailable(format!("this master does not have its state at log entry {index}"));
+            let gone = || {
+                Error::unavailable(format!(
+                    "can't compare the masters' metadata: this master does not have a copy of its state at log entry {index}"
+                ))
+            };
             let kept = kept.ok_or_else(gone)?;
             (kept.view.clone(), kept.cache.take())
         };

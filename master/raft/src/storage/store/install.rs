@@ -52,7 +52,9 @@ impl StateStore {
         let applied = load_applied(&live.db)?;
         let meta = handle.meta();
         if applied.0 != meta.last_log_id || applied.1 != meta.last_membership {
-            return Err(codec::invalid_data("the content of a checkpoint does not match its manifest"));
+            return Err(codec::invalid_data(
+                "the content of a checkpoint received from the leader does not match its manifest (its list of files and checksums)",
+            ));
         }
         let checkpoint_dir = unfinished(self.dir.join(format!("building-{}", self.next_serial())));
         handle.copy_to(&checkpoint_dir.path)?;

@@ -124,7 +124,10 @@ impl GrantDriver {
         denied_since: Moment,
     ) -> Result<(), Setback> {
         let Some(coded) = chunk.pending_coded() else {
-            return Err(Error::internal("the conversion to erasure coding names no shards").into());
+            return Err(Error::internal(
+                "a chunk is being converted to erasure coding, but no shards are recorded for it",
+            )
+            .into());
         };
         self.name_shards(reign, chunk, coded, readers, wanted).await?;
         fault::try_reach("grant::shards_named").await?;

@@ -83,7 +83,7 @@ pub(crate) async fn decode_on_servers(
         // Other servers would read the same shards.
         if let Some(error) = source_error.filter(|_| targets.decoded.is_empty()) {
             return Err(Error::unavailable(format!(
-                "{handle} can't be decoded now ({error}): see `gfs fsck`"
+                "chunk {handle} can't be decoded from its erasure-coded shards now ({error}): see `gfs fsck`"
             )));
         }
     }

@@ -654,7 +654,7 @@ fn rejections_new_in_version_2_become_client_errors() {
         /a can't be moved, removed or copied as a whole while /a/v is a volume: see `gfs volume --help`; Never: /a can't be moved, removed or copied as a whole while /a/v is a volume: see `gfs volume --help`
         the list of volumes has just changed, so it is busy: try again later; Later: the list of volumes has just changed, so it is busy: try again later
         /v: nobody can remove this version or shorten its compliance retention until 1970-01-01T00:00:01Z; Never: /v: nobody can remove this version or shorten its compliance retention until 1970-01-01T00:00:01Z
-        c1 may still be written; Later: c1: a new lease is being granted
+        c1 may still be written; Later: c1: a new lease is being granted for writing to this chunk: try again in a moment
         the masters' clocks differ, so no retention can begin: synchronize them; Later: unavailable: the masters' clocks differ, so no retention can begin: synchronize them
     "#]].assert_eq(&encoded);
 }

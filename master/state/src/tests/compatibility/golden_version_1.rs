@@ -592,7 +592,7 @@ fn refusals_become_client_errors() {
         the number of chunks of the file is too large: 2, the limit is 1; Never: the number of chunks of the file is too large: 2, the limit is 1
         the file has 1 chunks, not 2; Never: bad argument: the file has 1 chunks, not 2
         c1: no such chunk here; Refresh: c1: no such chunk here
-        c1 is at v0, not v1; Refresh: c1: v1 was requested, the replica has v0
+        c1 is at v0, not v1; Refresh: c1: v1 was requested, but the replica has version v0
         bad grant: Fresh; Never: internal error: bad grant: Fresh
         session k6 has expired: open a new one; Never: session k6 has expired: open a new one
         k6:300 was acknowledged by the client; Never: bad argument: k6:300 was acknowledged by the client
@@ -603,9 +603,9 @@ fn refusals_become_client_errors() {
         the master id m1 is 0 or taken; Never: bad argument: the master id m1 is 0 or taken
         an id or counter has reached its maximum; Never: internal error: an id or counter has reached its maximum
         the state on this master can't be read; Never: internal error: the state on this master can't be read
-        c1 belongs to several files, so it must be copied before it is written; Later: c1: a new lease is being granted
-        c1 may still be written; Later: c1: a new lease is being granted
+        c1 belongs to several files, so it must be copied before it is written; Later: c1: a new lease is being granted for writing to this chunk: try again in a moment
+        c1 may still be written; Later: c1: a new lease is being granted for writing to this chunk: try again in a moment
         a snapshot of e4 is being made; Later: a snapshot of e4 is being made, so it is busy: try again later
-        the lease of c1 can't be revoked, so no snapshot was made; Later: c1: no live replica
+        the lease of c1 can't be revoked, so no snapshot was made; Later: c1: no live replica: no running chunkserver has a usable copy of this chunk
     "#]].assert_eq(&encoded);
 }

@@ -157,7 +157,8 @@ impl Places<'_> {
 
     fn secret_in_variable(self, name: &str) -> Result<String, String> {
         self.beside.ok_or(NO_FILES)?;
-        let value = std::env::var(name).map_err(|_| "this variable is not set, or is not UTF-8")?;
+        let value =
+            std::env::var(name).map_err(|_| "this environment variable is not set, or is not UTF-8")?;
         Ok(value.trim_start_matches('\u{feff}').trim().to_owned())
     }
 }
@@ -243,7 +244,7 @@ fn parse_key(
         policies.get(name).cloned().ok_or_else(|| advice.to_owned())
     });
     if table.has("policy") == has_paths {
-        table.refuse("", "a key needs either a policy, or paths in read, write and manage");
+        table.refuse("", "a key needs either the setting policy, or paths in at least one of the settings read, write and manage, but not both");
     }
     let end = |text: &str| match text {
         "with-user" => Ok(KeyEnd::WithUser),

@@ -110,7 +110,7 @@ impl Planner<'_> {
                 None if name == "root" => 0,
                 None => {
                     let text = format!(
-                        "there will be no user {name:?}: add a table for it below [users], or write a uid"
+                        "there will be no user {name:?} after this file is applied: add a table for the user below [users], or write a uid"
                     );
                     self.refuse(&pair.subject, "owner", text);
                     0

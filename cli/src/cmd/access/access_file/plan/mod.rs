@@ -108,7 +108,9 @@ impl Plan {
     pub(crate) async fn carry_out(&self, fs: &Gfs) -> Result<()> {
         for step in &self.steps {
             let done = Box::pin(step.carry_out(fs, &self.root)).await;
-            done.with_context(|| format!("can't apply the {} (the next run resumes there)", step.subject()))?;
+            done.with_context(|| {
+                format!("can't apply the {} (the next run continues with this step)", step.subject())
+            })?;
         }
         Ok(())
     }
@@ -170,7 +172,11 @@ impl Planner<'_> {
 
     fn require_team_version(&mut self, subject: &Subject, setting: &'static str) {
         if !self.cluster.has_team_version {
-            self.refuse(subject, setting, "this needs cluster version 22: see docs/run/upgrades.md");
+            self.refuse(
+                subject,
+                setting,
+                "this setting needs cluster version 22: upgrade the cluster first (docs/run/upgrades.md)",
+            );
         }
     }
 

@@ -102,7 +102,11 @@ impl Planner<'_> {
         let name = &user.name;
         self.require_users(subject, "");
         if is_internal(name, old.unwrap_or(user).directory.as_deref()) {
-            self.refuse(subject, "", "`gfs single` or the chart manages this user: leave it out");
+            self.refuse(
+                subject,
+                "",
+                "`gfs single` or the Helm chart manages this user: leave it out of the file",
+            );
         }
         if let Some(old) = old.filter(|old| old.kind != user.kind) {
             let (was, kind) = (old.kind.name(), user.kind.name());
@@ -118,7 +122,11 @@ impl Planner<'_> {
         }
         if let Some(path) = &user.directory {
             if !matches!(user.kind, UserKind::User | UserKind::Host) {
-                self.refuse(subject, "directory", "only the kinds user and host can be confined");
+                self.refuse(
+                    subject,
+                    "directory",
+                    "only a user of the kind \"user\" or \"host\" can be confined to a directory",
+                );
             }
             if self.cluster.obstacles.contains(path) {
                 self.refuse(subject, "directory", format!("{path} is not a directory: name another one"));
@@ -164,9 +172,13 @@ impl Planner<'_> {
     /// The user as it will be, if keys and lifecycles can act for it.
     pub(super) fn key_user(&self, name: &str) -> Result<&User, String> {
         match self.found.users.get(name) {
-            None => Err(format!("there will be no user {name:?}: add a table for it below [users]")),
+            None => Err(format!(
+                "there will be no user {name:?} after this file is applied: add a table for the user below [users]"
+            )),
             Some(user) if can_have_keys(user) => Ok(user),
-            Some(_) => Err(format!("{name} is confined, or not of the kind user: name an ordinary user")),
+            Some(_) => Err(format!(
+                "{name} is confined to a directory or is not an ordinary user, and so can't have keys: name an ordinary user"
+            )),
         }
     }
 
@@ -189,7 +201,11 @@ impl Planner<'_> {
             Err(text) => return self.refuse(&subject, "user", text),
         };
         if end == Some(KeyEnd::WithUser) && user.is_none() {
-            return self.refuse(&subject, "expires", "expires with-user needs a user: add user = \"NAME\"");
+            return self.refuse(
+                &subject,
+                "expires",
+                "a key that expires \"with-user\" needs a user: add user = \"NAME\"",
+            );
         }
         if let Err(error) = keys::validate(&new) {
             return self.refuse(&subject, "", message_of(&error.into()));
