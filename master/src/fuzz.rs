@@ -148,7 +148,7 @@ fn check_decisions(dice: &mut Dice<'_>, cluster: &Cluster, now: Moment) {
     assert!(picked.iter().all(|server| candidates.iter().any(|candidate| candidate.server == *server)));
     let lost_after = Duration::from_secs(dice.below(60));
     let ranks = cluster.chunks_due_for_repair(lost_after, now).map(|(rank, handle)| {
-        assert_eq!(Some(rank.stage.live), cluster.counted.weak.get(handle).map(|weakness| weakness.live));
+        assert_eq!(Some(rank.stage.live), cluster.counted.weak().get(handle).map(|weakness| weakness.live));
         rank
     });
     assert!(ranks.is_sorted_by_key(|rank| rank));
@@ -156,7 +156,7 @@ fn check_decisions(dice: &mut Dice<'_>, cluster: &Cluster, now: Moment) {
         let _standing = cluster.membership_of(*server, ChunkHandle::default(), None, now);
     }
     assert!(cluster.servers.count_alive_servers(now) <= cluster.servers.len());
-    assert!(cluster.counted.weak.iter().all(|(_, weak)| weak.live < weak.goal));
+    assert!(cluster.counted.weak().iter().all(|(_, weak)| weak.live < weak.goal));
 }
 
 #[cfg(test)]

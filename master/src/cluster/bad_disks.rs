@@ -23,11 +23,11 @@ const UNREADABLE_GRACE: Duration = Duration::from_secs(10);
 pub(crate) struct ChunksOnBadDisks {
     /// Chunks of which one live member lacks a block that another one has, and since when. Also coded chunks with a
     /// shard that can be replaced where it is, or taken back.
-    pub(crate) repairable: BTreeMap<ChunkHandle, Moment>,
+    repairable: BTreeMap<ChunkHandle, Moment>,
     /// Chunks with a member whose disk is being emptied, and since when.
-    pub(crate) leaving: BTreeMap<ChunkHandle, Moment>,
+    leaving: BTreeMap<ChunkHandle, Moment>,
     /// Chunks with a block that no live member can supply or decode.
-    pub(crate) with_gaps: BTreeSet<ChunkHandle>,
+    with_gaps: BTreeSet<ChunkHandle>,
 }
 
 /// To which lists of [`ChunksOnBadDisks`] a chunk belongs.
@@ -38,6 +38,18 @@ pub(super) struct DiskTrouble {
 }
 
 impl ChunksOnBadDisks {
+    pub(crate) fn repairable(&self) -> &BTreeMap<ChunkHandle, Moment> {
+        &self.repairable
+    }
+
+    pub(crate) fn leaving(&self) -> &BTreeMap<ChunkHandle, Moment> {
+        &self.leaving
+    }
+
+    pub(crate) fn with_gaps(&self) -> &BTreeSet<ChunkHandle> {
+        &self.with_gaps
+    }
+
     pub(crate) fn has_repairable_blocks(&self, handle: ChunkHandle) -> bool {
         self.repairable.contains_key(&handle)
     }

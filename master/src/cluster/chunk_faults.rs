@@ -56,7 +56,7 @@ impl Cluster {
         let mut fewest = self.lowest_goal.lowest();
         let (mut young_weak, mut young_unreadable) = (0, 0);
         let is_young = |since| silent == 0 && now.since(since) < LASTING;
-        for (_, weak) in self.counted.weak.iter().take(WEAK_MAX) {
+        for (_, weak) in self.counted.weak().iter().take(WEAK_MAX) {
             if is_young(weak.since) {
                 young_weak += 1;
                 young_unreadable += usize::from(weak.live == 0);
@@ -64,8 +64,8 @@ impl Cluster {
                 fewest = fewest.map(|fewest| fewest.min(weak.live));
             }
         }
-        let weak = self.counted.weak.len();
-        let unreadable = self.counted.unreadable.len().saturating_sub(young_unreadable) as u64;
+        let weak = self.counted.weak().len();
+        let unreadable = self.counted.unreadable().len().saturating_sub(young_unreadable) as u64;
         if weak > WEAK_MAX {
             // Assume the worst of the chunks that were not looked at.
             let worst = self.lowest_goal.lowest().map(|goal| goal.saturating_sub(silent.max(1)));
@@ -75,8 +75,8 @@ impl Cluster {
         faults.below_goal = ((weak - young_weak) as u64).saturating_sub(unreadable);
         faults.away = unreadable;
         let is_lasting =
-            |handle: &ChunkHandle| self.counted.weak.get(*handle).is_some_and(|weak| !is_young(weak.since));
-        let lasting = self.counted.unreadable.handles().take(WEAK_MAX).filter(is_lasting);
+            |handle: &ChunkHandle| self.counted.weak().get(*handle).is_some_and(|weak| !is_young(weak.since));
+        let lasting = self.counted.unreadable().handles().take(WEAK_MAX).filter(is_lasting);
         let examined = (0..UNREADABLE_MAX.min(unreadable)).zip(lasting);
         let chunks: Vec<_> = examined.filter_map(|(_, handle)| read::chunk(view, handle).ok()).collect();
         let in_trash = deleted_chunks::only_in_trash(view, &chunks);

@@ -26,8 +26,8 @@ const SHARDS_LOST_AFTER: Duration = Duration::from_secs(15 * 60);
 pub(crate) struct PlannedServers {
     /// When the servers' rows were last read.
     pub(super) loaded_at: Option<Moment>,
-    pub(crate) drains: BTreeMap<ServerId, Drain>,
-    pub(crate) maintained: BTreeSet<ServerId>,
+    drains: BTreeMap<ServerId, Drain>,
+    maintained: BTreeSet<ServerId>,
     /// The servers that are drained, or were removed or replaced. Repair does not wait for their shards.
     given_up: BTreeSet<ServerId>,
     pub(super) shards_lost_after: Duration,
@@ -54,6 +54,14 @@ pub(crate) enum DrainProgress {
 }
 
 impl PlannedServers {
+    pub(crate) fn drains(&self) -> &BTreeMap<ServerId, Drain> {
+        &self.drains
+    }
+
+    pub(crate) fn maintained(&self) -> &BTreeSet<ServerId> {
+        &self.maintained
+    }
+
     /// Starts to count the chunks of all drained servers again, because any chunk may have changed.
     pub(super) fn restart_count(&mut self) {
         self.drains.values_mut().for_each(|drain| drain.is_counted = false);
@@ -178,7 +186,7 @@ impl Cluster {
             return Some(DrainProgress::Counting);
         }
         // Always walk the smaller of two sets: the count is exact as soon as either is small.
-        let (weak, unreadable) = (&self.counted.weak, &self.counted.unreadable);
+        let (weak, unreadable) = (&self.counted.weak(), &self.counted.unreadable());
         let members = if self.servers.is_alive(server, now) {
             drain.chunks.len()
         } else if weak.len() < drain.chunks.len() {
@@ -236,7 +244,7 @@ impl Cluster {
         if takers.len() > gfs_proto::size::REPLICATION_MAX as usize {
             return 0;
         }
-        let weak = self.counted.weak.iter().take(COUNTED_MAX).filter(|(_, weak)| weak.needs_repair());
+        let weak = self.counted.weak().iter().take(COUNTED_MAX).filter(|(_, weak)| weak.needs_repair());
         weak.filter(|(handle, weak)| !self.any_can_take_replica(*handle, weak.live, &takers)).count() as u64
     }
 

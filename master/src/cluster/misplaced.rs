@@ -8,7 +8,7 @@ use gfs_state::Chunk;
 
 #[derive(Debug, Default)]
 pub(crate) struct MisplacedChunks {
-    pub(crate) chunks: BTreeMap<ChunkHandle, TooFewRacks>,
+    chunks: BTreeMap<ChunkHandle, TooFewRacks>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,6 +20,10 @@ pub(crate) struct TooFewRacks {
 }
 
 impl MisplacedChunks {
+    pub(crate) fn chunks(&self) -> &BTreeMap<ChunkHandle, TooFewRacks> {
+        &self.chunks
+    }
+
     /// `misplaced` is the chunk's row if it is in too few racks.
     pub(super) fn set_misplaced(&mut self, handle: ChunkHandle, misplaced: Option<&Chunk>, now: Moment) {
         if let Some(chunk) = misplaced {

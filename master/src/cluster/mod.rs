@@ -200,7 +200,7 @@ impl Cluster {
         limit: usize,
     ) -> Vec<ChunkHandle> {
         let mut found: Vec<_> =
-            self.counted.weak.iter_from(from).take(limit).map(|(handle, _)| handle).collect();
+            self.counted.weak().iter_from(from).take(limit).map(|(handle, _)| handle).collect();
         for run in
             servers.iter().filter_map(|id| self.servers.get(id)).flat_map(|it| it.replicas.runs_from(from))
         {

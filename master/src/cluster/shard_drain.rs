@@ -31,7 +31,7 @@ impl RackCheck {
     pub(crate) fn new(cluster: &Cluster, server: ServerId, now: Moment) -> Self {
         let mut racks = BTreeMap::<&str, usize>::new();
         for (id, other) in cluster.servers.iter() {
-            let is_present = other.is_alive(now) || cluster.plans.maintained.contains(id);
+            let is_present = other.is_alive(now) || cluster.plans.maintained().contains(id);
             if is_present && *id != server && !cluster.plans.is_draining(*id) && !other.has_only_bad_disks() {
                 *racks.entry(&other.rack).or_default() += 1;
             }
@@ -93,8 +93,9 @@ impl Cluster {
     /// Whether a server's shard can be neither rebuilt nor copied. A copy must match the SHA-256, and its grant needs k shards.
     pub(super) fn is_shard_stuck(&self, id: ServerId, handle: ChunkHandle) -> bool {
         let is_whole = |server: &Server| server.replicas.shards_of(handle).all(|(_, shard)| !shard.damaged);
-        self.counted.weak.get(handle).is_some_and(|weak| weak.is_coded && weak.live == 0)
+        self.counted.weak().get(handle).is_some_and(|weak| weak.is_coded && weak.live == 0)
             && !self.on_bad_disks.has_repairable_blocks(handle)
-            && !(self.on_bad_disks.with_gaps.contains(&handle) && self.servers.get(&id).is_some_and(is_whole))
+            && !(self.on_bad_disks.with_gaps().contains(&handle)
+                && self.servers.get(&id).is_some_and(is_whole))
     }
 }

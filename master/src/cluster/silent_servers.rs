@@ -72,7 +72,7 @@ impl Cluster {
         let Some(from) = self.scan.recheck_weak_from else {
             return self.silences.take_chunks_to_count_again(RECHECK_BATCH);
         };
-        let mut handles = self.counted.weak.iter_from(from).map(|(handle, _)| handle);
+        let mut handles = self.counted.weak().iter_from(from).map(|(handle, _)| handle);
         let next = handles.by_ref().take(RECHECK_BATCH).collect();
         self.scan.recheck_weak_from = handles.next();
         next

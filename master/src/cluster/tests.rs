@@ -335,16 +335,16 @@ fn old_reports_count_until_the_full_report_of_a_new_epoch() {
 fn replica_on_a_silent_server_counts_as_missing() {
     // Promise P9: the status counts the replicas that live servers have reported.
     let mut cluster = cluster();
-    assert!(cluster.counted.weak.is_empty());
+    assert!(cluster.counted.weak().is_empty());
     for server in ids(&[1, 2]) {
         cluster.servers.record_heartbeat(server, Epoch::from_raw(EPOCH), DiskSpace::default(), at(2500));
     }
     cluster.update_chunk(handle(7), Some(&chunk()), at(3500));
-    let weakness = cluster.counted.weak.get(handle(7)).unwrap();
+    let weakness = cluster.counted.weak().get(handle(7)).unwrap();
     assert_eq!((weakness.live, weakness.goal, weakness.since), (2, 3, at(3500)));
     cluster.update_chunk(handle(7), Some(&chunk()), at(4500));
     assert_eq!(
-        cluster.counted.weak.get(handle(7)).unwrap().since,
+        cluster.counted.weak().get(handle(7)).unwrap().since,
         at(3500),
         "the date must not change while the chunk is weak"
     );
@@ -355,7 +355,7 @@ fn replica_on_a_silent_server_counts_as_missing() {
         at(4600),
     );
     cluster.update_chunk(handle(7), Some(&chunk()), at(4700));
-    assert!(cluster.counted.weak.is_empty());
+    assert!(cluster.counted.weak().is_empty());
 }
 
 #[test]
@@ -429,11 +429,11 @@ fn confirm_does_not_record_a_lost_replica_as_present() {
     cluster.record_adoption(handle(7), version, &ids(&[1, 2, 3]), begun);
     let confirmed = Chunk { version, confirmed: version, ..chunk() };
     cluster.update_chunk(handle(7), Some(&confirmed), at(200));
-    assert_eq!(cluster.counted.weak.get(handle(7)).map(|weakness| weakness.live), Some(2));
+    assert_eq!(cluster.counted.weak().get(handle(7)).map(|weakness| weakness.live), Some(2));
     // A grant that began after the loss gave server 3 a new replica, which is not reported yet.
     cluster.record_adoption(handle(7), version, &ids(&[3]), at(160));
     cluster.update_chunk(handle(7), Some(&confirmed), at(200));
-    assert!(cluster.counted.weak.is_empty());
+    assert!(cluster.counted.weak().is_empty());
 }
 
 /// Server 3 reports `held` during a grant of version 6 that began at 100 ms. Returns how many replicas of
@@ -451,7 +451,7 @@ fn live_after(held: ReportedReplica, anew: bool) -> u32 {
     cluster.record_adoption(handle(7), version, &ids(&[1, 2, 3]), at(100));
     let confirmed = Chunk { version, confirmed: version, ..chunk() };
     cluster.update_chunk(handle(7), Some(&confirmed), at(200));
-    cluster.counted.weak.get(handle(7)).map_or(3, |weakness| weakness.live)
+    cluster.counted.weak().get(handle(7)).map_or(3, |weakness| weakness.live)
 }
 
 #[test]
@@ -524,7 +524,7 @@ fn chunk_is_misplaced_if_another_rack_could_have_a_replica() {
         }
         cluster.tick(&MemoryState::default(), at(1));
         cluster.update_chunk(handle(7), Some(&chunk()), at(1));
-        cluster.misplaced.chunks.contains_key(&handle(7))
+        cluster.misplaced.chunks().contains_key(&handle(7))
     };
     assert!(!racks(&mut cluster, ["", "", "", ""]));
     assert!(racks(&mut cluster, ["a", "a", "a", "b"]));
@@ -574,8 +574,8 @@ fn chunks_take_few_bytes_also_if_a_server_is_silent() {
         // Files that are written one after the other each have their own time.
         cluster.update_chunk(handle(raw), Some(&Chunk { handle: handle(raw), ..chunk() }), at(10_000 + raw));
     }
-    assert_eq!(cluster.counted.weak.len(), 20_000);
-    assert!(cluster.counted.weak.packed_bytes() < 2 * 20_000, "{}", cluster.counted.weak.packed_bytes());
+    assert_eq!(cluster.counted.weak().len(), 20_000);
+    assert!(cluster.counted.weak().packed_bytes() < 2 * 20_000, "{}", cluster.counted.weak().packed_bytes());
 }
 
 #[test]
@@ -703,13 +703,13 @@ fn long_reports_are_answered_only_after_the_scan_has_examined_them() {
         assert!(scan(&mut cluster, steps) < 30);
     }
     assert!((1..=40).all(|server| denied(&mut cluster, server) == Some(vec![700, 701])));
-    assert_eq!(cluster.counted.weak.handles().collect::<Vec<_>>(), [handle(701), handle(702)]);
+    assert_eq!(cluster.counted.weak().handles().collect::<Vec<_>>(), [handle(701), handle(702)]);
     assert_eq!(cluster.strays.len(), 40 + 37);
 
     cluster.refresh_all_chunks(&MemoryState::default(), at(0));
     assert_eq!(denied(&mut cluster, 1), None);
     while cluster.scan_if_due(&MemoryState::default(), at(0)) {}
-    assert!(denied(&mut cluster, 1).unwrap().len() > 1900 && cluster.counted.weak.is_empty());
+    assert!(denied(&mut cluster, 1).unwrap().len() > 1900 && cluster.counted.weak().is_empty());
 }
 
 /// Sixty servers, of which forty have chunks.
@@ -738,10 +738,10 @@ fn many_servers_that_were_only_late_cause_no_scan() {
     let rows = many_rows();
     let mut cluster = examined_crowd(&rows);
     assert_eq!(run_without(&mut cluster, &rows.0, 30, 500..6000), 0);
-    assert!(cluster.silences.is_mass_silence && !cluster.is_counted() && cluster.counted.weak.len() > 2);
+    assert!(cluster.silences.is_mass_silence && !cluster.is_counted() && cluster.counted.weak().len() > 2);
     assert_eq!(run_without(&mut cluster, &rows.0, 0, 6000..7000), 0);
     assert!(cluster.is_counted());
-    assert_eq!(cluster.counted.weak.handles().collect::<Vec<_>>(), [handle(701), handle(702)]);
+    assert_eq!(cluster.counted.weak().handles().collect::<Vec<_>>(), [handle(701), handle(702)]);
 }
 
 #[test]
@@ -752,10 +752,10 @@ fn lasting_silence_in_a_crowd_is_counted_and_so_is_its_end() {
         run_without(&mut cluster, &rows.0, silent, 500..counted_at);
         let mut weak =
             rows.1.iter().filter(|chunk| chunk.members.iter().any(|server| server.raw() <= silent));
-        assert!(cluster.is_counted() && weak.all(|chunk| cluster.counted.weak.contains(chunk.handle)));
+        assert!(cluster.is_counted() && weak.all(|chunk| cluster.counted.weak().contains(chunk.handle)));
         run_without(&mut cluster, &rows.0, 0, counted_at..counted_at + 4000);
         assert!(cluster.is_counted());
-        assert_eq!(cluster.counted.weak.len(), 2);
+        assert_eq!(cluster.counted.weak().len(), 2);
     }
 }
 
@@ -779,7 +779,7 @@ fn scan_of_a_lost_server_counts_the_other_members() {
     let rows = many_rows();
     let mut cluster = examined_crowd(&rows);
     run_without(&mut cluster, &rows.0, 2, 500..4000);
-    let live = [20_037, 20_038, 20_039].map(|raw| cluster.counted.weak.get(handle(raw)).map(|it| it.live));
+    let live = [20_037, 20_038, 20_039].map(|raw| cluster.counted.weak().get(handle(raw)).map(|it| it.live));
     assert_eq!(live, [None, Some(2), Some(1)]);
 }
 
@@ -815,7 +815,7 @@ fn scan_takes_fewer_rows_only_where_they_have_shards() {
     let steps = |coded: u64| {
         let (mut cluster, state) = unexamined_crowd(7000, coded);
         let steps = (0..100).take_while(|_| cluster.scan_if_due(&state, at(0))).count();
-        assert_eq!(cluster.counted.weak.len() as u64, 7000 - coded);
+        assert_eq!(cluster.counted.weak().len() as u64, 7000 - coded);
         steps
     };
     assert_eq!([0, 10, 7000].map(steps), [4, 4, 7]);

@@ -76,22 +76,38 @@ impl Weakness {
 /// The chunks with the wrong number of replicas. The sets depend on each other, so only this file changes them.
 #[derive(Debug, Default)]
 pub(crate) struct MiscountedChunks {
-    pub(crate) weak: PackedMap<Weakness>,
+    weak: PackedMap<Weakness>,
     /// The weak chunks that can be repaired, by rank. Within a rank, the chunk that has been weak for the
     /// longest time comes first. A step of the repair looks only at the first ones.
     queue: BTreeMap<RepairRank, BTreeMap<Moment, PackedSet>>,
     /// Chunks without a live current replica.
-    pub(crate) unreadable: PackedSet,
+    unreadable: PackedSet,
     /// Chunks with more live current replicas than wanted.
-    pub(crate) surplus: BTreeSet<ChunkHandle>,
+    surplus: BTreeSet<ChunkHandle>,
     /// The `since` of the chunk that became weak last.
     newest_since: Option<Moment>,
     /// The readable weak chunks whose leases end after `leases_over_at`, by that end. Some leases may have ended.
-    pub(crate) leased: BTreeSet<LeaseKey>,
+    leased: BTreeSet<LeaseKey>,
     leases_over_at: UnixMs,
 }
 
 impl MiscountedChunks {
+    pub(crate) fn weak(&self) -> &PackedMap<Weakness> {
+        &self.weak
+    }
+
+    pub(crate) fn unreadable(&self) -> &PackedSet {
+        &self.unreadable
+    }
+
+    pub(crate) fn surplus(&self) -> &BTreeSet<ChunkHandle> {
+        &self.surplus
+    }
+
+    pub(crate) fn leased(&self) -> &BTreeSet<LeaseKey> {
+        &self.leased
+    }
+
     /// `clock` is that of the state. It may once have been ahead of the leases' clock, so it counts only with a margin.
     pub(super) fn forget_ended_leases(&mut self, clock: UnixMs) {
         self.leases_over_at = UnixMs::from_raw(clock.raw().saturating_sub(LEASE_MARGIN_MS));
@@ -294,9 +310,9 @@ impl Cluster {
             goal: copies_goal(chunk),
             in_maintenance: match chunk.coded() {
                 None => self.count_replicas_in_maintenance(chunk, now),
-                Some(_) if self.plans.maintained.is_empty() => 0,
+                Some(_) if self.plans.maintained().is_empty() => 0,
                 Some(_) => {
-                    let is_maintained = |server: ServerId| self.plans.maintained.contains(&server);
+                    let is_maintained = |server: ServerId| self.plans.maintained().contains(&server);
                     self.servers.copies_after_return(chunk, census, &is_maintained).saturating_sub(live)
                 }
             },

@@ -357,7 +357,7 @@ impl Duties {
         let wall = self.clock.wall();
         let mut positions = self.positions.lock();
         self.soft.with(|cluster, view, now| {
-            let mut leases = positions.weak.take_batch(&cluster.counted.leased, wall, SEARCH_BATCH);
+            let mut leases = positions.weak.take_batch(cluster.counted.leased(), wall, SEARCH_BATCH);
             leases.retain(|(_, handle): &LeaseKey| {
                 let lease = read::chunk(view, *handle).ok().and_then(|chunk| chunk.lease);
                 lease.is_some_and(|lease| !cluster.servers.is_alive(lease.primary, now))
@@ -417,7 +417,7 @@ impl Duties {
 
     async fn end_expired_maintenance(&self, now: UnixMs) -> Result<()> {
         let is_over = |row: &Server| row.plans.maintenance_until.is_some_and(|until| until <= now);
-        let maintained = self.soft.with(|cluster, _, _| cluster.plans.maintained.clone());
+        let maintained = self.soft.with(|cluster, _, _| cluster.plans.maintained().clone());
         for server in maintained {
             let _turn = self.parts.server_plans.lock().await;
             let row = read::server(&*self.log.view(), server)?;

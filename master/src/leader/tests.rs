@@ -415,7 +415,7 @@ async fn repair_waits_until_a_silent_server_counts_as_lost() {
         duties.repairer.start_due_repairs(&stage.reign).unwrap();
     }
     expect!["c1 v2 confirmed v2 on [s1, s2, s4], leased to s1 until 0"].assert_eq(&show(&stage, handle));
-    assert!(stage.soft.with(|cluster, _, _| cluster.counted.weak.is_empty()));
+    assert!(stage.soft.with(|cluster, _, _| cluster.counted.weak().is_empty()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -167,7 +167,7 @@ impl Copies {
                 && self
                     .context
                     .soft
-                    .with(|cluster, _, _| cluster.on_bad_disks.with_gaps.contains(&chunk.handle))
+                    .with(|cluster, _, _| cluster.on_bad_disks.with_gaps().contains(&chunk.handle))
         };
         Ok(is_shared(&*self.context.log.view(), chunk, file)? || (chunk.history.was_shared && !has_gaps()))
     }

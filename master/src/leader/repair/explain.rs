@@ -143,13 +143,13 @@ impl Inquiry<'_> {
         if health != Health::Healthy {
             return Some(Problem::Unhealthy(health));
         }
-        if cluster.counted.surplus.contains(&chunk.handle) {
+        if cluster.counted.surplus().contains(&chunk.handle) {
             return Some(Problem::Surplus);
         }
-        let drain = cluster.plans.drains.values().find(|drain| drain.chunks.contains(&chunk.handle));
-        let misplaced = cluster.misplaced.chunks.get(&chunk.handle);
+        let drain = cluster.plans.drains().values().find(|drain| drain.chunks.contains(&chunk.handle));
+        let misplaced = cluster.misplaced.chunks().get(&chunk.handle);
         let leaving =
-            drain.map(|drain| drain.since).or(cluster.on_bad_disks.leaving.get(&chunk.handle).copied());
+            drain.map(|drain| drain.since).or(cluster.on_bad_disks.leaving().get(&chunk.handle).copied());
         leaving.map(Problem::Draining).or(misplaced.map(|known| Problem::Misplaced(known.since)))
     }
 
@@ -189,7 +189,7 @@ impl Inquiry<'_> {
     fn step_of_weak_chunk(&mut self, handle: ChunkHandle) -> RepairStep {
         let RepairPlanner { cluster, now, .. } = self.planner;
         // The replicas of a server that has just come or gone are still being counted.
-        let Some(weakness) = cluster.counted.weak.get(handle).filter(|weakness| weakness.live > 0) else {
+        let Some(weakness) = cluster.counted.weak().get(handle).filter(|weakness| weakness.live > 0) else {
             return RepairStep::Counting;
         };
         let Some(rank) = weakness.repair_rank() else { return RepairStep::Maintenance };

@@ -79,7 +79,7 @@ pub(crate) async fn finish_restore(context: &Context, reign: &Reign) -> Result<(
 /// Replaces lost chunks by later ones, from servers that come late or after masters were started on older copies of their data.
 pub(crate) async fn replace_lost_chunks(context: &Context, reign: &Reign) -> Result<()> {
     let Context { soft, log, .. } = context;
-    let is_lost = soft.with(|cluster, _, _| !cluster.counted.unreadable.is_empty());
+    let is_lost = soft.with(|cluster, _, _| !cluster.counted.unreadable().is_empty());
     if !is_lost
         || are_deletions_stopped(&*log.view())
         || read::cluster_level(&*log.view())? < COPIES_LEVEL

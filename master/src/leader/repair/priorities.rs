@@ -283,7 +283,7 @@ fn next_weak_chunks_marking_trash(
 /// The next chunks without a current replica, starting at the handle `searched`. Moves `searched` past them for
 /// the next call, or back to the start after the last chunk.
 fn next_unreadable_chunks(cluster: &Cluster, searched: &mut ChunkHandle) -> Vec<ChunkHandle> {
-    let unreadable = cluster.counted.unreadable.iter_from(*searched).map(|(handle, ())| handle);
+    let unreadable = cluster.counted.unreadable().iter_from(*searched).map(|(handle, ())| handle);
     let unreadable: Vec<ChunkHandle> = unreadable.take(repair::LOOKED_AT_MAX).collect();
     let last = unreadable.last().filter(|_| unreadable.len() == repair::LOOKED_AT_MAX);
     *searched = ChunkHandle::from_raw(last.map_or(0, |last| last.raw() + 1));
@@ -315,7 +315,7 @@ impl RepairPlanner<'_> {
     /// The next chunks to move off drained servers. A weak chunk must be repaired before it moves, unless its missing
     /// replicas are all on servers in maintenance: repair doesn't replace those.
     fn next_chunks_to_drain(&self, is_eligible: impl Fn(ChunkHandle) -> bool) -> Vec<ChunkHandle> {
-        let drains = self.cluster.plans.drains.values().filter(|drain| !drain.chunks.is_empty());
+        let drains = self.cluster.plans.drains().values().filter(|drain| !drain.chunks.is_empty());
         let count = drains.clone().count().max(1);
         // All drains go on at the same time.
         let next_of = |drain: &Drain| {
@@ -332,7 +332,7 @@ impl RepairPlanner<'_> {
     fn next_movable_chunks(&self, chunks: impl Iterator<Item = (ChunkHandle, Moment)>) -> Vec<ChunkHandle> {
         let Self { cluster, view, now, wall, .. } = *self;
         let is_movable = |(handle, _): &(ChunkHandle, Moment)| {
-            cluster.counted.weak.get(*handle).is_none_or(|weak| weak.live > 0 && !weak.needs_repair())
+            cluster.counted.weak().get(*handle).is_none_or(|weak| weak.live > 0 && !weak.needs_repair())
         };
         let is_due = |(handle, since): &(ChunkHandle, Moment)| {
             let lease = read::chunk(view, *handle).ok().and_then(|chunk| chunk.lease);
@@ -349,7 +349,7 @@ impl RepairPlanner<'_> {
 
     /// The next chunks to move off disks that are being emptied.
     fn next_leaving_chunks(&self, is_eligible: impl Fn(ChunkHandle) -> bool) -> Vec<ChunkHandle> {
-        let leaving = self.cluster.on_bad_disks.leaving.iter().take(SEARCHED_MAX);
+        let leaving = self.cluster.on_bad_disks.leaving().iter().take(SEARCHED_MAX);
         let leaving = leaving.map(|(handle, since)| (*handle, *since));
         self.next_movable_chunks(leaving.filter(|(handle, _)| is_eligible(*handle)))
     }
@@ -361,7 +361,7 @@ impl RepairPlanner<'_> {
         is_eligible: impl Fn(ChunkHandle) -> bool,
     ) -> Vec<ChunkHandle> {
         let Self { cluster, view, now, .. } = *self;
-        let mut all = cluster.on_bad_disks.with_gaps.range(*searched..).copied();
+        let mut all = cluster.on_bad_disks.with_gaps().range(*searched..).copied();
         let mut next: Vec<ChunkHandle> = all.by_ref().take(repair::LOOKED_AT_MAX).collect();
         *searched = all.next().unwrap_or_default();
         next.retain(|handle| {
@@ -375,7 +375,7 @@ impl RepairPlanner<'_> {
 
     fn next_misplaced_chunks(&self, is_eligible: impl Fn(ChunkHandle) -> bool) -> Vec<ChunkHandle> {
         let Self { cluster, now, wall, .. } = *self;
-        let misplaced = cluster.misplaced.chunks.iter().take(SEARCHED_MAX).filter(|(handle, known)| {
+        let misplaced = cluster.misplaced.chunks().iter().take(SEARCHED_MAX).filter(|(handle, known)| {
             let is_leased = known.leased_until.is_some_and(|end| end > wall);
             repair::is_move_due(now.since(known.since), is_leased) && is_eligible(**handle)
         });
@@ -417,7 +417,7 @@ impl RepairPlanner<'_> {
     /// Plans up to `count` grants in which the members of a chunk repair each other.
     fn plan_block_repairs(&mut self, count: usize, failures: impl Fn(ChunkHandle) -> Option<u32>) {
         let (cluster, limit) = (self.cluster, self.jobs.len() + count);
-        let chunks = cluster.on_bad_disks.repairable.iter().take(SEARCHED_MAX);
+        let chunks = cluster.on_bad_disks.repairable().iter().take(SEARCHED_MAX);
         for (handle, since) in
             chunks.filter(|(handle, _)| failures(**handle).is_some()).take(repair::LOOKED_AT_MAX)
         {
@@ -499,12 +499,12 @@ impl Repairer {
                 return Ok(Vec::new());
             }
             repairs.backoffs.retain(|handle| {
-                cluster.counted.weak.contains(handle)
+                cluster.counted.weak().contains(handle)
                     || cluster.on_bad_disks.has_repairable_blocks(handle)
-                    || cluster.on_bad_disks.leaving.contains_key(&handle)
-                    || cluster.misplaced.chunks.contains_key(&handle)
-                    || cluster.counted.surplus.contains(&handle)
-                    || cluster.plans.drains.values().any(|drain| drain.chunks.contains(&handle))
+                    || cluster.on_bad_disks.leaving().contains_key(&handle)
+                    || cluster.misplaced.chunks().contains_key(&handle)
+                    || cluster.counted.surplus().contains(&handle)
+                    || cluster.plans.drains().values().any(|drain| drain.chunks.contains(&handle))
             });
             self.plan_repairs(&mut repairs, cluster, view, now)
         })?;
@@ -585,7 +585,7 @@ impl Repairer {
         };
         slowly_written.retain(|handle| is_eligible(*handle));
         planner.plan_replacements(slowly_written, replacements);
-        let surplus = cluster.counted.surplus.iter().copied().take(SEARCHED_MAX);
+        let surplus = cluster.counted.surplus().iter().copied().take(SEARCHED_MAX);
         let surplus: Vec<_> =
             surplus.filter(|handle| is_eligible(*handle)).take(repair::LOOKED_AT_MAX).collect();
         let mut moved = planner.next_chunks_to_drain(is_eligible);

@@ -147,9 +147,9 @@ fn server_load(id: ServerId, server: &Server) -> ServerLoad {
 /// Whether a replica may move now: its chunk needs no repair, and no client can be writing the chunk.
 pub(super) fn may_move(cluster: &Cluster, chunk: &Chunk, wall: UnixMs) -> bool {
     let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > wall);
-    let has_other_work = cluster.counted.weak.contains(chunk.handle)
-        || cluster.misplaced.chunks.contains_key(&chunk.handle)
-        || cluster.counted.surplus.contains(&chunk.handle);
+    let has_other_work = cluster.counted.weak().contains(chunk.handle)
+        || cluster.misplaced.chunks().contains_key(&chunk.handle)
+        || cluster.counted.surplus().contains(&chunk.handle);
     chunk.pending.is_none() && !is_leased && !has_other_work
 }
 

@@ -113,7 +113,7 @@ impl<'a> ShardPlanner<'a> {
 
     /// The missing shard that is least likely to come back. Those on servers in maintenance are not replaced.
     fn missing_index(&self) -> Option<ShardIndex> {
-        let maintained = &self.planner.cluster.plans.maintained;
+        let maintained = &self.planner.cluster.plans.maintained();
         let away = |index: &ShardIndex| {
             self.census.away.iter().find(|(it, _)| it == index).map(|(_, server)| *server)
         };

@@ -195,7 +195,7 @@ impl SoftState {
         if self.servers_had_time_to_report() {
             return true;
         }
-        let has_drain = !cluster.plans.drains.is_empty() || !cluster.on_bad_disks.leaving.is_empty();
+        let has_drain = !cluster.plans.drains().is_empty() || !cluster.on_bad_disks.leaving().is_empty();
         let has_reported = |row: &Server| {
             cluster.server(row.server).is_some_and(|known| known.is_alive(now) && known.has_full_report())
         };

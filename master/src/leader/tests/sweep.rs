@@ -276,7 +276,7 @@ async fn published_draft_counts_as_healthy_before_any_report() {
     assert_eq!(health(), Health::Lost, "the servers have not reported their replicas");
     stage.parts.drafts.record_published([(handle, &members[..])]);
     assert_eq!(health(), Health::Healthy);
-    assert!(stage.soft.with(|cluster, _, _| cluster.counted.weak.is_empty()));
+    assert!(stage.soft.with(|cluster, _, _| cluster.counted.weak().is_empty()));
 }
 
 #[tokio::test(start_paused = true)]

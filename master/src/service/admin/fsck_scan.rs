@@ -159,7 +159,7 @@ impl Survey {
         }
         // A deleted file can still be restored, so a rebuild is not done while one lacks a replica. One that is lost doesn't count:
         // deleting it is how an operator gives it up.
-        let is_rebuilding = |handle| cluster.counted.weak.get(handle).is_some_and(|weak| weak.live > 0);
+        let is_rebuilding = |handle| cluster.counted.weak().get(handle).is_some_and(|weak| weak.live > 0);
         let mut in_trash = BTreeMap::new();
         for ((file, _), _) in rows.iter().filter(|(_, handle)| is_rebuilding(*handle)) {
             if let Some(entry) = deleted.remove(file) {
@@ -173,7 +173,7 @@ impl Survey {
         let chunks: Vec<Chunk> = read::referenced_rows(view, Table::Chunk, &keys)?;
         for (((file, index), handle), chunk) in rows.into_iter().zip(chunks) {
             self.checked += 1;
-            let is_misplaced = cluster.misplaced.chunks.contains_key(&handle);
+            let is_misplaced = cluster.misplaced.chunks().contains_key(&handle);
             if is_misplaced || !cluster.is_healthy(&chunk, now) {
                 let path =
                     in_trash.get(&file).map_or_else(|| names[&file].path(view), |path| Ok(path.clone()))?;

@@ -321,7 +321,7 @@ impl AdminService {
         })?;
         let (mut wanted, mut pieces) = (0, "replicas");
         let mut drained: BTreeSet<_> =
-            self.context.soft.with(|cluster, _, _| cluster.plans.drains.keys().copied().collect());
+            self.context.soft.with(|cluster, _, _| cluster.plans.drains().keys().copied().collect());
         drained.insert(server);
         let mut racks = self.context.soft.with(|cluster, _, now| RackCheck::new(cluster, server, now));
         // Chunks that there is no time for count only in the totals. The drain tells if one of them finds no room.

@@ -51,7 +51,7 @@ impl AdminService {
         let counted = counted && self.context.soft.has_all_reports()?;
         let soft = &self.context.soft;
         let (below, without) =
-            soft.with(|cluster, _, _| (cluster.counted.weak.len(), cluster.counted.unreadable.len()));
+            soft.with(|cluster, _, _| (cluster.counted.weak().len(), cluster.counted.unreadable().len()));
         Ok(pb::ClusterStatusReply {
             cluster: self.context.node.cluster().to_string(),
             term: leadership.term.raw(),
@@ -117,7 +117,7 @@ impl AdminService {
                 }
             };
             let servers = status.servers.iter().map(details).collect();
-            let misplaced = cluster.misplaced.chunks.len() as u64;
+            let misplaced = cluster.misplaced.chunks().len() as u64;
             let unplaceable = cluster.count_unplaceable_chunks(chunk_bytes, now);
             (servers, misplaced, unplaceable, cluster.servers.count_full_servers(chunk_bytes, now))
         });
@@ -205,7 +205,7 @@ impl AdminService {
         let found = |view: &ReadView| read_chunk_page(view, file, first, count);
         let ((chunk_count, chunks), rev) = self.context.read_state(None, found).await?;
         let is_misplaced = |(_, chunk): &&(ChunkIndex, Chunk)| {
-            self.context.soft.with(|cluster, _, _| cluster.misplaced.chunks.contains_key(&chunk.handle))
+            self.context.soft.with(|cluster, _, _| cluster.misplaced.chunks().contains_key(&chunk.handle))
         };
         let misplaced = |(index, chunk): &(ChunkIndex, Chunk)| pb::MisplacedChunk {
             index: index.raw(),
@@ -254,7 +254,7 @@ impl AdminService {
         }
         let unreadable_from = |from: ChunkHandle| -> Vec<ChunkHandle> {
             self.context.soft.with(|cluster, _, _| {
-                let unreadable = cluster.counted.unreadable.iter_from(from);
+                let unreadable = cluster.counted.unreadable().iter_from(from);
                 unreadable.take(SEARCH_PAGE).map(|(handle, ())| handle).collect()
             })
         };

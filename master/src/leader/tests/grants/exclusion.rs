@@ -84,7 +84,7 @@ async fn clone_is_a_member_only_after_the_confirm() {
     let handle = stage.leased_chunk().await;
     stage.parts.grants.run_or_await_grant(&stage.reign, handle, without(&[3])).await.unwrap();
     let tick = || stage.soft.with(|cluster, view, now| cluster.tick(view, now));
-    let live = || stage.soft.with(|cluster, _, _| cluster.counted.weak.get(handle).map(|weak| weak.live));
+    let live = || stage.soft.with(|cluster, _, _| cluster.counted.weak().get(handle).map(|weak| weak.live));
     let duties = stage.duties();
     stage.servers.set(3, Mood::Dead);
     stage.servers.set(1, Mood::Slow);

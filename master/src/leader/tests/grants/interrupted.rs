@@ -45,7 +45,7 @@ async fn silent_primary_is_replaced_despite_many_weak_chunks() {
             cluster.record_adoption(weak, chunk.confirmed, &[server(2)], now);
             cluster.update_chunk(weak, Some(&chunk), now);
         }
-        assert_eq!(cluster.counted.weak.len(), SEARCH_BATCH + 1);
+        assert_eq!(cluster.counted.weak().len(), SEARCH_BATCH + 1);
     });
     let duties = stage.duties();
     (0..2).for_each(|_| duties.resume_grants_and_fix_primaries(&stage.reign).unwrap());

@@ -49,7 +49,7 @@ async fn drained_server_hands_over_its_replicas() {
     drain(&stage, 3, true);
     stage.soft.with(|cluster, view, now| cluster.tick(view, now));
     assert_eq!(left(&stage, 3), Some(DrainProgress::Left(5)));
-    let weak = || stage.soft.with(|cluster, _, _| cluster.counted.weak.len());
+    let weak = || stage.soft.with(|cluster, _, _| cluster.counted.weak().len());
     assert_eq!(weak(), 0, "a drained server's replicas still count");
     stage.soft.with(|cluster, _, now| {
         assert_eq!(

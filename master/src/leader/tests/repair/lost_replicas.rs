@@ -74,7 +74,7 @@ async fn replicas_return_to_a_rack_that_was_away() {
         handles.iter().all(|handle| is_on(&stage, *handle, 3)),
         "all replicas are in r1 while r2 is away"
     );
-    let misplaced = || stage.soft.with(|cluster, _, _| cluster.misplaced.chunks.len());
+    let misplaced = || stage.soft.with(|cluster, _, _| cluster.misplaced.chunks().len());
     assert_eq!(misplaced(), 0, "no chunk is misplaced while r2 is away");
     stage.servers.set(4, Mood::Well);
     work(&stage, &duties, 2).await;

@@ -55,7 +55,7 @@ async fn until(stage: &Stage, duties: &Duties, is_over: impl Fn(&Stage) -> bool)
         }
         step(stage, duties).await;
     }
-    let weak = stage.soft.with(|cluster, _, _| format!("{:?}", cluster.counted.weak));
+    let weak = stage.soft.with(|cluster, _, _| format!("{:?}", cluster.counted.weak()));
     panic!("not within five minutes: {weak}")
 }
 

@@ -100,7 +100,7 @@ impl Coded {
     fn health(&self) -> (u32, Health) {
         let chunk = self.stage.chunk(self.handle);
         self.stage.soft.with(|cluster, view, now| {
-            let live = cluster.counted.weak.get(self.handle).map_or(3, |weak| weak.live);
+            let live = cluster.counted.weak().get(self.handle).map_or(3, |weak| weak.live);
             (live, chunk_health(&chunk, &cluster.known_replicas(&chunk, view, now)))
         })
     }
@@ -246,11 +246,11 @@ async fn shard_leaves_a_rack_whose_loss_would_be_fatal() {
     coded.pass(15).await;
     assert_eq!(coded.plan(), "make 2 on s8 from 1");
     coded.name([1, 2, 8, 4, 5, 6]);
-    assert!(coded.stage.soft.with(|cluster, _, _| cluster.misplaced.chunks.is_empty()));
+    assert!(coded.stage.soft.with(|cluster, _, _| cluster.misplaced.chunks().is_empty()));
     coded.drain(8);
     coded.pass(3).await;
     coded.name([1, 2, 3, 4, 5, 6]);
-    let is_misplaced = coded.stage.soft.with(|cluster, _, _| !cluster.misplaced.chunks.is_empty());
+    let is_misplaced = coded.stage.soft.with(|cluster, _, _| !cluster.misplaced.chunks().is_empty());
     assert!(is_misplaced, "the operator must learn that rack c lacks a server");
 }
 
