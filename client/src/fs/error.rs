@@ -170,7 +170,7 @@ impl Error {
     }
     /// The error of a call that gave up after the error `last`. Programs can test their handling of errors with it.
     pub fn timeout(waited: Duration, last: Cause) -> Self {
-        let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
+        let waited_ms = to_millis(waited);
         let mut error =
             Self::new(ErrorSource::Cluster(Cause::DeadlineExceeded { waited_ms, last: last.to_string() }));
         error.0.reason = Some(last);

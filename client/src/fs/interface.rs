@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use gfs_transport::trace::{RequestCounts, Timing, TrailNote};
 use gfs_types::pb;
+use gfs_types::time::to_millis;
 
 use super::{Gfs, ReadCounts};
 use crate::state::reporter::host_name;
@@ -106,7 +107,7 @@ impl Door {
 
     /// The spans of the slowest and the failed requests within this time.
     pub fn worst(&self, age: Duration) -> Vec<TrailNote> {
-        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        let age_ms = to_millis(age);
         let request = pb::CallsRequest { age_ms, ..Default::default() };
         self.0.core().masters.span_store.find(&request, &self.name())
     }

@@ -8,7 +8,7 @@ use gfs_transport::leader::Master;
 use gfs_transport::trace;
 use gfs_types::id::{ClientId, EntryId};
 use gfs_types::locks::{Coverage, LOCK_POLL, LockRange, LockTarget};
-use gfs_types::time::VALIDITY;
+use gfs_types::time::{VALIDITY, to_millis};
 use gfs_types::{Error, Result, pb};
 
 use crate::state::lock_watch::LockWatch;
@@ -175,7 +175,7 @@ pub(crate) fn lock_request(
         target: Some(target.into()),
         range: Some(range.into()),
         wait_ms: u32::try_from(wait.min(LOCK_POLL).as_micros().div_ceil(1000)).unwrap_or(u32::MAX),
-        waited_ms: u64::try_from(waited.as_millis()).unwrap_or(u64::MAX),
+        waited_ms: to_millis(waited),
         ..pb::LockRequest::default()
     }
 }

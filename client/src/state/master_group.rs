@@ -11,7 +11,7 @@ use gfs_transport::leader::{Master, MasterChannel};
 use gfs_transport::retry::Backoff;
 use gfs_transport::trace::SpanStore;
 use gfs_types::id::ClusterId;
-use gfs_types::time::Moment;
+use gfs_types::time::{Moment, to_millis};
 use gfs_types::{Error, Result, pb};
 use tonic::{Code, Response, Status};
 
@@ -66,7 +66,7 @@ impl MasterGroup {
     /// How fresh the answer to a lookup must be: at most `max_staleness` old, and never older than a state
     /// that this client has seen. Pass zero when a decision depends on the answer.
     pub(crate) fn freshness(&self, max_staleness: Duration) -> pb::Freshness {
-        let max_staleness_ms = u64::try_from(max_staleness.as_millis()).unwrap_or(u64::MAX);
+        let max_staleness_ms = to_millis(max_staleness);
         pb::Freshness { max_staleness_ms, min_rev: self.sessions.min_rev() }
     }
     /// Notes the log index of a reply: later lookups must not return an older state.

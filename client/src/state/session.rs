@@ -15,7 +15,7 @@ use gfs_transport::outcome::mark_in_doubt;
 use gfs_transport::retry::Backoff;
 use gfs_types::id::{ClientId, ClusterId, RequestId};
 use gfs_types::size::ChunkBytes;
-use gfs_types::time::{Clock, Moment};
+use gfs_types::time::{Clock, Moment, to_millis};
 use gfs_types::{Error, Result, pb};
 use lock_holding::LockHolding;
 use parking_lot::Mutex;
@@ -450,7 +450,7 @@ pub(crate) async fn acquire_within<T>(
     let turn = tokio::time::timeout(timeout, turn).await;
     let waited = clock.moment().since(began);
     let turn = turn.map_err(|_| Error::DeadlineExceeded {
-        waited_ms: u64::try_from(waited.as_millis()).unwrap_or(u64::MAX),
+        waited_ms: to_millis(waited),
         last: "this call has to wait for an earlier call of the same client, which has not been answered yet"
             .to_owned(),
     })?;

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use gfs_types::id::EntryId;
 use gfs_types::pb;
+use gfs_types::time::to_millis;
 
 use crate::values::attributes::{Attributes, Kind, to_ns};
 use crate::values::coding::Coding;
@@ -64,7 +65,7 @@ impl Changes {
     /// Sets how long the entry, and everything below it, stays in the trash after it is deleted. With `None`,
     /// a directory above decides.
     pub fn trash(mut self, time: impl Into<Option<Duration>>) -> Self {
-        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).min(u64::MAX - 1);
+        let ms = |time: Duration| to_millis(time).min(u64::MAX - 1);
         self.0.trash_ms = Some(time.into().map_or(u64::MAX, ms));
         self
     }

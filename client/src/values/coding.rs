@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gfs_types::coding::Code;
 use gfs_types::pb;
+use gfs_types::time::to_millis;
 
 /// How the cold chunks of the files below a directory are stored. The masters convert them in the background.
 ///
@@ -53,7 +54,7 @@ impl Coding {
         }
     }
     pub(crate) fn to_message(self) -> pb::CodingRule {
-        let after_ms = u64::try_from(self.after.as_millis()).unwrap_or(u64::MAX);
+        let after_ms = to_millis(self.after);
         pb::CodingRule { code: self.code.map_or(0, Code::raw), after_ms, racks: self.racks }
     }
 }

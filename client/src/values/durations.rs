@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub(crate) fn to_ms(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+    to_millis(time)
 }
 
 pub(crate) fn to_epoch_ms(date: SystemTime) -> u64 {

@@ -7,6 +7,7 @@ use futures::TryStreamExt;
 use gfs_client::fs::{Attributes, EntryId, Error, Gfs, WebhookQueues};
 use gfs_proto::pacing::ExponentialBackoff;
 use gfs_proto::pb;
+use gfs_proto::time::to_millis;
 use tokio::time::Instant;
 
 use crate::error::if_present;
@@ -234,7 +235,7 @@ impl Sender {
         };
         let if_changed = |below: &str, entry: &Attributes| {
             let changed = entry.changed.duration_since(UNIX_EPOCH).unwrap_or_default();
-            let date_ms = u64::try_from(changed.as_millis()).unwrap_or(u64::MAX);
+            let date_ms = to_millis(changed);
             let position = Some(pb::EventPosition { number: 0, change: entry.change });
             (date_ms >= since_ms).then(|| pb::Event { date_ms, position, ..event_below(&top, below, entry) })
         };

@@ -9,6 +9,7 @@ use std::time::Duration;
 use gfs_proto::id::{ClusterId, MasterId, Uuid};
 use gfs_proto::retry::Backoff;
 use gfs_proto::tasks::TaskRunner;
+use gfs_proto::time::to_millis;
 use gfs_proto::volume::Group;
 use gfs_proto::work::Workers;
 use gfs_proto::{Environment, Error, Result, Retry};
@@ -69,19 +70,15 @@ fn is_first(id: MasterId) -> bool {
     id == first_master_of(Group::of_id(id.raw()))
 }
 
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
 /// openraft's settings. A comment gives the reason where a value differs from the default.
 fn raft_config(config: &NodeConfig, cluster: ClusterId) -> Result<Config> {
     let timers = config.timers;
     let settings = Config {
         cluster_name: cluster.to_string(),
-        heartbeat_interval: millis(timers.heartbeat),
-        election_timeout_min: millis(timers.election_min),
-        election_timeout_max: millis(timers.election_max),
-        quorum_loss_probe_interval: Some(millis(QUORUM_LOSS_PROBE.max(2 * timers.election_max))),
+        heartbeat_interval: to_millis(timers.heartbeat),
+        election_timeout_min: to_millis(timers.election_min),
+        election_timeout_max: to_millis(timers.election_max),
+        quorum_loss_probe_interval: Some(to_millis(QUORUM_LOSS_PROBE.max(2 * timers.election_max))),
         // With pre-votes, a node that was cut off does not depose the leader when it reconnects.
         enable_pre_vote: Some(true),
         // A restarted leader must be elected again before it leads.
@@ -374,8 +371,8 @@ async fn make_cluster(
         cluster: inner.cluster,
         chunk_bytes: bootstrap.chunk_bytes,
         replication: bootstrap.replication,
-        trash_ms: millis(bootstrap.trash),
-        session_ms: millis(bootstrap.session),
+        trash_ms: to_millis(bootstrap.trash),
+        session_ms: to_millis(bootstrap.session),
         master: inner.id,
         uuid: inner.data_dir.uuid(),
         address: config.address.clone(),

@@ -38,6 +38,7 @@ use gfs_proto::net::{Listener, WINDOW_BYTES};
 use gfs_proto::path::PATH_BYTES_MAX;
 use gfs_proto::process::ProcessService;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
+use gfs_proto::time::to_millis;
 
 use gfs_proto::trace::SpanStore;
 use gfs_proto::{Environment, Error, Result, pb};
@@ -273,10 +274,6 @@ fn parse_request(request: Option<pb::RequestId>) -> Result<ClientRequest> {
         |request: pb::RequestId| ClientRequest { id: request.into(), first_unacked: request.first_unacked };
     let request = request.map(parse).filter(|request| request.id.client.raw() != 0);
     request.ok_or_else(|| Error::bad_argument("a request to change metadata needs a session and request id"))
-}
-
-fn to_millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use gfs_transport::task::{end_of_period, every};
 use gfs_types::pb::BackgroundTask;
-use gfs_types::time::{Clock, Moment};
+use gfs_types::time::{Clock, Moment, to_millis};
 use gfs_types::{Error, Result};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -78,8 +78,7 @@ impl TaskRunner {
         let describe = |(name, record): (&str, &Record)| {
             let mut task = BackgroundTask::default();
             (task.name, task.purpose) = (name.to_owned(), record.purpose.to_owned());
-            task.since_success_ms =
-                record.succeeded.map(|at| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX));
+            task.since_success_ms = record.succeeded.map(|at| to_millis(now.since(at)));
             (task.failures, task.failures_in_a_row) = (record.failures, record.failures_in_a_row);
             task.last_error.clone_from(&record.last_error);
             task

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gfs_types::error::{Error, RETRY_PAUSE_MIN, Result};
 use gfs_types::pacing::ExponentialBackoff;
-use gfs_types::time::Moment;
+use gfs_types::time::{Moment, to_millis};
 
 use crate::Environment;
 use crate::outcome;
@@ -80,7 +80,7 @@ impl Backoff {
 
     /// The error of a caller whose time has run out.
     pub fn deadline_error(&self, last: &Error) -> Error {
-        let waited_ms = u64::try_from(self.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let waited_ms = to_millis(self.elapsed());
         // If the last error is also an exceeded deadline, show only the error inside it.
         let last = if let Error::DeadlineExceeded { last, .. } = last {
             last.clone()

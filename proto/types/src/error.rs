@@ -14,7 +14,7 @@ use crate::id::{
     master_names, show_server_number,
 };
 use crate::path::PathError;
-use crate::time::UnixMs;
+use crate::time::{UnixMs, to_millis};
 use crate::versions::VersionRule;
 
 /// Result with this crate's [`enum@Error`].
@@ -364,7 +364,7 @@ impl Error {
     }
 
     pub fn overloaded(retry_after: Duration) -> Self {
-        Self::Overloaded { retry_after_ms: u64::try_from(retry_after.as_millis()).unwrap_or(u64::MAX) }
+        Self::Overloaded { retry_after_ms: to_millis(retry_after) }
     }
 
     /// The refusal to restore a version of `path` to another path.

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use gfs_client::fs::{EntryId, ListedLock};
 use gfs_proto::text::{escape_controls, show_bytes, show_count, show_rough_duration};
+use gfs_proto::time::to_millis;
 use maud::{Markup, html};
 use time::UtcDateTime;
 
@@ -52,7 +53,7 @@ pub(crate) fn rough(ms: u64) -> String {
 }
 
 pub(crate) fn ms_of(time: SystemTime) -> u64 {
-    u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+    to_millis(time.duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 /// A date in UTC; the script shows it in the viewer's zone when the pointer rests on it.
@@ -105,7 +106,7 @@ pub(crate) fn exact_bytes(bytes: u64) -> String {
 
 pub(crate) fn exact_time(time: Duration) -> String {
     let units = [("d", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1000), ("ms", 1)];
-    match u64::try_from(time.as_millis()).unwrap_or(u64::MAX) {
+    match to_millis(time) {
         0 => "0s".to_owned(),
         ms => in_largest_unit(ms, &units),
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::pb;
 use gfs_proto::size::BLOCK_BYTES;
-use gfs_proto::time::UnixMs;
+use gfs_proto::time::{UnixMs, to_millis};
 
 use crate::store::ReplicaState;
 use crate::store::disk::chunk_table::Slot;
@@ -173,7 +173,7 @@ pub(crate) fn status(state: &HealthState, now: UnixMs, period: Duration) -> pb::
     let scrub = state.record.scrub;
     let since = if scrub.last_ended_at.raw() > 0 { scrub.last_ended_at } else { scrub.began_at };
     pb::ScrubStatus {
-        period_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX),
+        period_ms: to_millis(period),
         last_began_at: scrub.last_began_at.raw(),
         last_ended_at: scrub.last_ended_at.raw(),
         began_at: scrub.began_at.raw(),

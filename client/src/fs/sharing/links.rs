@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use gfs_types::access::expiry::to_system_time;
 use gfs_types::access::{Fingerprint, LinkSecret, random_secret};
 use gfs_types::pb;
+use gfs_types::time::to_millis;
 
 use crate::fs::{At, Cause, EntryId, Gfs, Result, impl_into_future, run_change, run_read};
 
@@ -83,7 +84,7 @@ impl Share {
                 file: self.expected.unwrap_or(file.id).raw(),
                 directory: file.parent.filter(|_| !file.name.is_empty()).map_or(0, EntryId::raw),
                 name: file.name.clone(),
-                lifetime_ms: u64::try_from(self.lifetime.as_millis()).unwrap_or(u64::MAX),
+                lifetime_ms: to_millis(self.lifetime),
                 key: self.key.clone(),
             };
             let reply = self.fs.core().masters.ask_upgraded_leader(rpc!(sharing.add_link(request))).await?;

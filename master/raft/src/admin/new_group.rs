@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use gfs_proto::id::{ClusterId, LogIndex, MasterId, Uuid};
 use gfs_proto::time::UnixMs;
+use gfs_proto::time::to_millis;
 use gfs_proto::work::Workers;
 use gfs_proto::{Environment, Error, Result};
 use gfs_state::admin::access;
@@ -318,8 +319,7 @@ fn found_group(
     let level = read::cluster_level(&store.view())?;
     let term = last.leader_id.term.max(new.term) + 1;
     // Skip the indexes of entries that may be lost: clients refuse an index that is lower than one they have seen.
-    let lost =
-        u64::try_from(new.date.since(clock).as_millis()).unwrap_or(u64::MAX).saturating_mul(ENTRIES_PER_MS);
+    let lost = to_millis(new.date.since(clock)).saturating_mul(ENTRIES_PER_MS);
     let mut index = last
         .index
         .checked_add(lost)

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use gfs_types::pb;
-use gfs_types::time::Moment;
+use gfs_types::time::{Moment, to_millis};
 
 /// Maximum number of machines on the list. A further one replaces the machine that has been silent the longest.
 const MACHINES_MAX: usize = 256;
@@ -39,7 +39,7 @@ impl Strangers {
             address: machine.to_canonical().to_string(),
             last_call: calls.last.to_owned(),
             calls: calls.count,
-            age_ms: u64::try_from(now.since(calls.at).as_millis()).unwrap_or(u64::MAX),
+            age_ms: to_millis(now.since(calls.at)),
         };
         self.0.iter().map(describe).collect()
     }

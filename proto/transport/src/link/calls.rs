@@ -7,6 +7,7 @@ use gfs_types::error::{Error, Result};
 use gfs_types::frame::{Frame, Head, Kind, Payload};
 use gfs_types::id::{ChunkHandle, ChunkVersion, DataId, RequestId};
 use gfs_types::pb;
+use gfs_types::time::to_millis;
 
 use crate::link::{Links, Peer};
 
@@ -217,7 +218,7 @@ impl Links {
         options: ReadOptions,
         timeout: Duration,
     ) -> Result<ReadReply> {
-        let max_age_ms = u64::try_from(options.max_age.as_millis()).unwrap_or(u64::MAX);
+        let max_age_ms = to_millis(options.max_age);
         let meta = pb::ReadMeta { verify: options.verify, max_age_ms, ..pb::ReadMeta::default() };
         self.request_range(replica, Kind::Read, range, meta, timeout).await
     }

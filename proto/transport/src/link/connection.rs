@@ -12,6 +12,7 @@ use gfs_types::access::chunk_token::{Challenge, ChunkToken};
 use gfs_types::error::{Error, Result};
 use gfs_types::frame::{self, Frame, Kind};
 use gfs_types::pb;
+use gfs_types::time::to_millis;
 use parking_lot::Mutex;
 use tokio::io::{AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -289,7 +290,7 @@ impl Drop for SentRequest {
 impl Shared {
     fn now_ms(&self) -> u64 {
         let since = self.environment.clock.moment().since(gfs_types::time::Moment::default());
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+        to_millis(since)
     }
 
     fn connection_lost_error(&self) -> Error {

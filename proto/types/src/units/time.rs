@@ -19,6 +19,12 @@ pub const MEMBER_TIMINGS_PERIOD: Duration = Duration::from_secs(10);
 /// long for a dead primary: it notices the missing heartbeats much earlier.
 pub const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Whole milliseconds, as messages carry them.
+#[inline]
+pub fn to_millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// Wall-clock time in milliseconds since 1970. It can jump: use it only for display, and for dates in the
 /// masters' commands, such as the end of a lease.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
@@ -35,7 +41,7 @@ impl UnixMs {
     }
     #[inline]
     pub fn plus(self, duration: Duration) -> Self {
-        Self(self.0.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
+        Self(self.0.saturating_add(to_millis(duration)))
     }
     /// The time since `earlier`; zero if `earlier` is the later of the two.
     #[inline]
@@ -115,7 +121,7 @@ fn read_clock_ns(clock: rustix::time::ClockId) -> u64 {
 impl Clock for SystemClock {
     fn wall(&self) -> UnixMs {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        UnixMs(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+        UnixMs(to_millis(since))
     }
     fn moment(&self) -> Moment {
         self.moment_with_suspension(suspended_ns())

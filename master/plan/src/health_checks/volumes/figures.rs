@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use gfs_proto::overview::{ChunkserverOverview, ClusterOverview, Color, TrafficPoint};
 use gfs_proto::pb::VolumeOverview;
+use gfs_proto::time::to_millis;
 
 use super::HeardVolume;
 use crate::health_checks::{Facts, Found};
@@ -69,7 +70,7 @@ fn describe(heard: &HeardVolume) -> VolumeOverview {
     let mut volume = VolumeOverview::default();
     (volume.number, volume.path) = (heard.volume.group.number(), heard.volume.path.to_string());
     heard.volume.state.name().clone_into(&mut volume.state);
-    volume.silent_ms = heard.silence.map(|silence| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX));
+    volume.silent_ms = heard.silence.map(to_millis);
     if let Some(last) = &heard.overview {
         (volume.files, volume.chunks) = (last.files, last.chunks);
         volume.directories = directories_below_top(heard, last);
