@@ -147,7 +147,7 @@ pub async fn run(
             shown.set_read_counts(reader.read_counts());
             shown.to_prometheus_text()
         };
-        let pages = Arc::new(Pages::new(render, fs, identity, https.clone()));
+        let pages = Arc::new(Pages::without_https(render, fs, identity).with_https(https.clone()));
         tokio::spawn(pages.serve(listener, stop.clone()));
     }
     let connections = Arc::new(Semaphore::new(config.connections));

@@ -9,8 +9,9 @@ use s3s::{Body, HttpResponse};
 use crate::forms::fields::Fields;
 use crate::s3s_fixes::responses::to_xml_safe;
 
+/// Turns the answer to a form's `PutObject` into the answer to the form.
 #[derive(Debug)]
-pub(super) struct FormAnswer {
+pub(crate) struct FormAnswer {
     bucket: String,
     key: String,
     /// The URL of the object.
@@ -41,8 +42,12 @@ impl FormAnswer {
         }
     }
 
+    pub(crate) fn finish(self, answer: HttpResponse) -> HttpResponse {
+        if answer.status().is_success() { self.replace(answer) } else { answer }
+    }
+
     /// Keeps the headers of the answer to `PutObject`, such as the version and the checksum.
-    pub(super) fn replace(self, stored: HttpResponse) -> HttpResponse {
+    fn replace(self, stored: HttpResponse) -> HttpResponse {
         let (mut parts, _) = stored.into_parts();
         let etag = parts.headers.get(ETAG).and_then(|etag| etag.to_str().ok()).unwrap_or_default();
         let (status, location) = match &self.redirect {

@@ -9,7 +9,7 @@ use hyper::body::Frame;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Uri};
-use s3s::{Body, HttpRequest, HttpResponse, S3Error, S3Result, s3_error};
+use s3s::{Body, HttpRequest, S3Error, S3Result, s3_error};
 
 use crate::auth::bucket_domains::Target;
 use crate::auth::request_context::FromForm;
@@ -35,15 +35,6 @@ pub(crate) struct Form {
     /// The content type for a form without that field.
     file_type: Option<HeaderValue>,
     reader: FormReader,
-}
-
-/// Turns the answer to a form's `PutObject` into the answer to the form.
-pub(crate) struct PendingAnswer(FormAnswer);
-
-impl PendingAnswer {
-    pub(crate) fn finish(self, answer: HttpResponse) -> HttpResponse {
-        if answer.status().is_success() { self.0.replace(answer) } else { answer }
-    }
 }
 
 impl Form {
@@ -75,7 +66,7 @@ impl Form {
         secret: Option<&str>,
         scheme: &str,
         now: SystemTime,
-    ) -> S3Result<(HttpRequest, PendingAnswer)> {
+    ) -> S3Result<(HttpRequest, FormAnswer)> {
         let Self { mut request, target, fields, file_type, reader } = self;
         let key = fields.value("key").ok_or_else(|| late_field("key"))?;
         // Without a key, the upload would be a `CreateBucket`. An input without a file has an empty name.
@@ -116,7 +107,7 @@ impl Form {
         request.extensions.insert(FromForm);
         let location = url_without_query(scheme, &request.uri, &request.headers);
         let answer = FormAnswer::new(&fields, &target.bucket, key, location);
-        Ok((HttpRequest::from_parts(request, file_as_body(reader, lengths)), PendingAnswer(answer)))
+        Ok((HttpRequest::from_parts(request, file_as_body(reader, lengths)), answer))
     }
 }
 

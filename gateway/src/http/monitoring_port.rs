@@ -77,21 +77,12 @@ impl Pages {
         fs: Gfs,
         identity: Identity,
     ) -> Self {
-        Self::new(metrics, fs, identity, None)
+        let cluster = Mutex::new(KnownCluster { identity, asked: Instant::now() });
+        Self { metrics: Box::new(metrics), fs, https: None, cluster }
     }
 
-    pub(crate) fn new(
-        metrics: impl Fn() -> String + Send + Sync + 'static,
-        fs: Gfs,
-        identity: Identity,
-        https: Option<Https>,
-    ) -> Self {
-        Self {
-            metrics: Box::new(metrics),
-            fs,
-            https,
-            cluster: Mutex::new(KnownCluster { identity, asked: Instant::now() }),
-        }
+    pub(crate) fn with_https(self, https: Option<Https>) -> Self {
+        Self { https, ..self }
     }
 
     pub async fn serve(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
@@ -113,13 +104,10 @@ impl Pages {
             Some(https) => https.accept(socket).await?,
             None => Accepted::Plain(socket),
         };
+        let visitor = Visitor { address, is_encrypted: matches!(accepted, Accepted::Encrypted(_)) };
         match accepted {
-            Accepted::Plain(socket) => {
-                self.serve_request(socket, Visitor { address, is_encrypted: false }).await
-            }
-            Accepted::Encrypted(stream) => {
-                self.serve_request(stream, Visitor { address, is_encrypted: true }).await
-            }
+            Accepted::Plain(socket) => self.serve_request(socket, visitor).await,
+            Accepted::Encrypted(stream) => self.serve_request(stream, visitor).await,
         }
     }
 
