@@ -267,7 +267,7 @@ impl Connection {
 
     fn log(&self, py: Python<'_>, path: Path, options: CreateOptions) -> PyResult<Log> {
         let open = with_flags!(self.0.get()?.log(path.0).changes(options.changes.0), options: parents);
-        Log::new(py, block_on(py, open)?, self.1.clone())
+        Ok(Log(ProcessLocal::new(py, block_on(py, open)?)?, self.1.clone()))
     }
 
     fn watch(&self, py: Python<'_>, path: Path, bookmark: Option<&str>) -> PyResult<Events> {

@@ -18,13 +18,7 @@ const QUICK_CALL: Duration = SIGNAL_INTERVAL.saturating_sub(Duration::from_milli
 const BOOKMARK_PAUSE: Duration = Duration::from_millis(1);
 
 #[pyclass(frozen, module = "gfs._native")]
-pub(crate) struct Log(ProcessLocal<fs::Log>, Arc<Notify>);
-
-impl Log {
-    pub(crate) fn new(py: Python<'_>, log: fs::Log, closing: Arc<Notify>) -> PyResult<Self> {
-        Ok(Self(ProcessLocal::new(py, log)?, closing))
-    }
-}
+pub(crate) struct Log(pub(crate) ProcessLocal<fs::Log>, pub(crate) Arc<Notify>);
 
 #[pymethods]
 impl Log {

@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use gfs_client::fs::{self, DefaultRetention, Gfs, RetentionMode, VersionId, Versioning};
 use pyo3::prelude::*;
 
-use crate::connection::Entries;
+use crate::connection::{Entries, with_flags, with_values};
 use crate::convert::{Attributes, Location, Path, invalid_input, parse_seconds, raise, time_to_ns};
 use crate::runtime::{ProcessLocal, block_on};
 
@@ -137,10 +137,7 @@ impl Versions {
         if options.retention.is_some() || options.clear {
             retain = retain.retention(options.retention.map(fs::Retention::from));
         }
-        if let Some(is_on) = options.legal_hold {
-            retain = retain.legal_hold(is_on);
-        }
-        block_on(py, if options.bypass_governance { retain.bypass_governance() } else { retain })
-            .map(Into::into)
+        let retain = with_values!(retain, options: legal_hold => |is_on| is_on);
+        block_on(py, with_flags!(retain, options: bypass_governance)).map(Into::into)
     }
 }
