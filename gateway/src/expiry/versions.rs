@@ -86,12 +86,8 @@ async fn visit(
     history.files += u64::from(!version.is_marker());
     let (lifecycle, now, calendar) = (turn.lifecycle.clone(), turn.now, turn.calendar());
     let has_expired_with = |tags: &Tags| {
-        lifecycle.has_version_expired(
-            &Object { key: &version.key, length, tags, since },
-            newer,
-            now,
-            calendar,
-        )
+        let object = Object { key: &version.key, length, tags, since };
+        lifecycle.has_version_expired(&object, newer, now, calendar)
     };
     let tags_of = |file: &Attributes| decode_record::<Tags>(file, TAGS).unwrap_or_default();
     let has_expired = match &version.file {

@@ -59,11 +59,8 @@ pub(super) async fn create_key(context: &Context<'_>, fields: &Fields) -> Result
     let follows_user = fields.has("user") && fields.text("expires").trim().is_empty();
     let command = with_expiry(command.option("--user", fields.text("user")), fields);
     let command = command.flag_if(follows_user, "--expires=with-user");
-    Ok(Plan {
-        body,
-        lack: wrong.or(lack),
-        ..Plan::new("New key", "Create", command, "The key is made.".to_owned())
-    })
+    let plan = Plan::new("New key", "Create", command, "The key is made.".to_owned());
+    Ok(Plan { body, lack: wrong.or(lack), ..plan })
 }
 
 /// The dialog that gives a token or key a new date.
@@ -88,12 +85,8 @@ pub(super) fn renew_key(fields: &Fields) -> Result<Plan, Failure> {
 pub(super) fn remove_key(fields: &Fields) -> Result<Plan, Failure> {
     let id: String = fields.required("key-id")?;
     let body = html! { p { "Programs that use it are refused within a few seconds." } };
-    let plan = Plan::new(
-        "Remove this key?",
-        "Remove",
-        CommandLine::new("key remove").operand(&id),
-        format!("Removed the key {id}."),
-    );
+    let command = CommandLine::new("key remove").operand(&id);
+    let plan = Plan::new("Remove this key?", "Remove", command, format!("Removed the key {id}."));
     Ok(Plan { body, typed: Some(id), is_destructive: true, ..plan }.keeping(fields, &["key-id"]))
 }
 
@@ -209,12 +202,8 @@ pub(super) async fn enable_user(context: &Context<'_>, fields: &Fields) -> Resul
 pub(super) async fn remove_user(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let (user, seen) = other_user(context, fields).await?;
     let body = html! { p { "The token, the keys and the share links of " strong { (name(&user)) } " are revoked. The files stay." } };
-    let plan = Plan::new(
-        "Remove this user?",
-        "Remove",
-        CommandLine::new("user remove").operand(&user),
-        format!("Removed {user}."),
-    );
+    let command = CommandLine::new("user remove").operand(&user);
+    let plan = Plan::new("Remove this user?", "Remove", command, format!("Removed {user}."));
     Ok(Plan { body, hidden: vec![seen], typed: Some(user), is_destructive: true, ..plan }
         .keeping(fields, &["user"]))
 }

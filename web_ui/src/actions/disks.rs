@@ -49,12 +49,8 @@ pub(super) fn drain(fields: &Fields) -> Result<Plan, Failure> {
 pub(super) fn undrain(fields: &Fields) -> Result<Plan, Failure> {
     let disk = NamedDisk::of(fields)?;
     let body = html! { p { (disk.markup()) " gets new replicas again. If it was failing, it is trusted until it has had as many new errors." } };
-    let plan = Plan::new(
-        "Undrain this disk?",
-        "Undrain",
-        disk.command("disk undrain"),
-        disk.done("gets new replicas again"),
-    );
+    let command = disk.command("disk undrain");
+    let plan = Plan::new("Undrain this disk?", "Undrain", command, disk.done("gets new replicas again"));
     Ok(Plan { body, ..plan }.keeping(fields, &FIELDS))
 }
 

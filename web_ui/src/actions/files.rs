@@ -71,12 +71,8 @@ pub(super) async fn make_directory(context: &Context<'_>, fields: &Fields) -> Re
     let body = input("Name", "name", typed, &format!("In {}", escape_controls(above)));
     let effect = is_bucket_path(context, &path)
         .then(|| html! { p.muted { "S3 sees it as a bucket. " (PRIVATE_BUCKET) } });
-    let plan = Plan::new(
-        "New directory",
-        "Create",
-        command_for_directory(context, above, &path).await?,
-        format!("Made {path}."),
-    );
+    let command = command_for_directory(context, above, &path).await?;
+    let plan = Plan::new("New directory", "Create", command, format!("Made {path}."));
     Ok(Plan { body, lack, effect, ..plan }.keeping(fields, &["in"]))
 }
 
@@ -280,13 +276,8 @@ async fn removal(
     let path = fields.text("path");
     let (fate, typed) = fate(context, path, entry).await;
     let plan = Plan::new("", "Delete", command.operand(path), format!("Deleted {path}."));
-    Plan {
-        body: html! { (what) (fate) (ending_links(context, path).await) },
-        typed,
-        is_destructive: true,
-        ..plan
-    }
-    .keeping(fields, &["path", "id"])
+    let body = html! { (what) (fate) (ending_links(context, path).await) };
+    Plan { body, typed, is_destructive: true, ..plan }.keeping(fields, &["path", "id"])
 }
 
 pub(super) async fn create_bucket(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {

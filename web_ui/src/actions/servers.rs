@@ -28,13 +28,10 @@ async fn stop_check(context: &Context<'_>, fields: &Fields, server: ServerId) ->
     let (admin, servers) = (context.fs.admin(), [server]);
     let (color, answer) = match tokio::time::timeout(CHECK_TIMEOUT, admin.check_stop(&servers, None)).await {
         Ok(Ok(check)) if check.is_ok() => (Color::Green, "says yes: no file needs this server.".to_owned()),
-        Ok(Ok(check)) if check.unreadable > 0 => (
-            Color::Red,
-            format!(
-                "says no: without this server, {} could not be read.",
-                count_of(check.unreadable, "chunk")
-            ),
-        ),
+        Ok(Ok(check)) if check.unreadable > 0 => {
+            let unreadable = count_of(check.unreadable, "chunk");
+            (Color::Red, format!("says no: without this server, {unreadable} could not be read."))
+        }
         Ok(Ok(check)) => {
             let below = count_of(check.below, "chunk");
             (
@@ -57,27 +54,17 @@ pub(super) async fn drain(context: &Context<'_>, fields: &Fields) -> Result<Plan
         (stop_check(context, fields, server).await)
     };
     let command = CommandLine::new("server drain").operand(server.to_string()).flag_if(true, "--no-wait");
-    Ok(Plan {
-        body,
-        ..Plan::new("Drain this server?", "Drain", command, format!("{server} is being drained."))
-    }
-    .keeping(fields, &["server"]))
+    let plan = Plan::new("Drain this server?", "Drain", command, format!("{server} is being drained."));
+    Ok(Plan { body, ..plan }.keeping(fields, &["server"]))
 }
 
 pub(super) fn cancel_drain(fields: &Fields) -> Result<Plan, Failure> {
     let server = server_of(fields)?;
     let body = html! { p { strong { (server.to_string()) } " gets new replicas again." } };
     let command = CommandLine::new("server drain").operand(server.to_string()).flag_if(true, "--cancel");
-    Ok(Plan {
-        body,
-        ..Plan::new(
-            "Cancel the drain?",
-            "Cancel drain",
-            command,
-            format!("The drain of {server} is cancelled."),
-        )
-    }
-    .keeping(fields, &["server"]))
+    let done = format!("The drain of {server} is cancelled.");
+    Ok(Plan { body, ..Plan::new("Cancel the drain?", "Cancel drain", command, done) }
+        .keeping(fields, &["server"]))
 }
 
 pub(super) async fn maintenance(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
@@ -89,21 +76,15 @@ pub(super) async fn maintenance(context: &Context<'_>, fields: &Fields) -> Resul
     };
     let lack = time.is_empty().then(|| "Type a time.".to_owned());
     let command = CommandLine::new("server maintenance").operand(server.to_string()).operand(time);
-    Ok(Plan {
-        body,
-        lack,
-        ..Plan::new("Begin maintenance", "Begin", command, format!("{server} is in maintenance for {time}."))
-    }
-    .keeping(fields, &["server"]))
+    let done = format!("{server} is in maintenance for {time}.");
+    let plan = Plan::new("Begin maintenance", "Begin", command, done);
+    Ok(Plan { body, lack, ..plan }.keeping(fields, &["server"]))
 }
 
 pub(super) fn end_maintenance(fields: &Fields) -> Result<Plan, Failure> {
     let server = server_of(fields)?;
     let body = html! { p { "If " strong { (server.to_string()) } " is down, its replicas are replaced from now on." } };
     let command = CommandLine::new("server maintenance").operand(server.to_string()).flag_if(true, "--end");
-    Ok(Plan {
-        body,
-        ..Plan::new("End the maintenance?", "End", command, format!("The maintenance of {server} has ended."))
-    }
-    .keeping(fields, &["server"]))
+    let done = format!("The maintenance of {server} has ended.");
+    Ok(Plan { body, ..Plan::new("End the maintenance?", "End", command, done) }.keeping(fields, &["server"]))
 }

@@ -197,10 +197,8 @@ impl Page {
         );
         let overview = overview.ok().flatten();
         let content = content.unwrap_or_else(|failure| screens::failed(screen, &failure));
-        responses::html(
-            StatusCode::OK,
-            Frame { viewer: &context.viewer, screen, overview: overview.as_ref() }.around(content),
-        )
+        let frame = Frame { viewer: &context.viewer, screen, overview: overview.as_ref() };
+        responses::html(StatusCode::OK, frame.around(content))
     }
 
     async fn ask(&self, path: &str, fields: &Fields) -> Response<String> {
