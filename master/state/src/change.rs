@@ -142,6 +142,14 @@ impl<'a> Change<'a> {
         Ok(result)
     }
 
+    fn add_to_counter(&mut self, counter: fn(&mut Counters) -> &mut u64, step: i64) -> Result<(), Rejected> {
+        self.update_counters(|counters| {
+            let count = counter(counters);
+            *count = count.checked_add_signed(step)?;
+            Some(())
+        })
+    }
+
     /// Assigns the id of a new file or directory, and counts it.
     pub(crate) fn allocate_entry_id(&mut self, kind: &EntryKind) -> Result<EntryId, Rejected> {
         self.update_counters(|counters| {
@@ -163,17 +171,11 @@ impl<'a> Change<'a> {
     }
     /// Counts a new file whose id was reserved before.
     pub(crate) fn increment_file_count(&mut self) -> Result<(), Rejected> {
-        self.update_counters(|counters| {
-            counters.files = counters.files.checked_add(1)?;
-            Some(())
-        })
+        self.add_to_counter(|counters| &mut counters.files, 1)
     }
     /// Counts a new directory whose id is not assigned here.
     pub(crate) fn increment_directory_count(&mut self) -> Result<(), Rejected> {
-        self.update_counters(|counters| {
-            counters.directories = counters.directories.checked_add(1)?;
-            Some(())
-        })
+        self.add_to_counter(|counters| &mut counters.directories, 1)
     }
     /// Sets which session holds the delegation of a directory; `None` ends the delegation.
     pub(crate) fn put_or_remove_delegation(&mut self, directory: EntryId, client: Option<ClientId>) {
@@ -214,10 +216,7 @@ impl<'a> Change<'a> {
     }
     /// Counts a new chunk whose handle was reserved before.
     pub(crate) fn increment_chunk_count(&mut self) -> Result<(), Rejected> {
-        self.update_counters(|counters| {
-            counters.chunks = counters.chunks.checked_add(1)?;
-            Some(())
-        })
+        self.add_to_counter(|counters| &mut counters.chunks, 1)
     }
     /// Makes sure that the next new chunkserver gets a higher id than this one.
     pub(crate) fn mark_server_id_used(&mut self, server: ServerId) -> Result<(), Rejected> {
@@ -473,10 +472,7 @@ impl<'a> Change<'a> {
         self.remove_system_row(system::decision_count_key(handle));
         self.remove_system_row(system::older_points_key(handle));
         self.remove_system_row(system::skipped_versions_key(handle));
-        self.update_counters(|counters| {
-            counters.chunks = counters.chunks.checked_sub(1)?;
-            Some(())
-        })
+        self.add_to_counter(|counters| &mut counters.chunks, -1)
     }
 
     /// Sets the first id after the last skipped range of ids (docs/develop/decisions/0026).
@@ -523,10 +519,7 @@ impl<'a> Change<'a> {
     pub(crate) fn put_new_session(&mut self, session: &Session) -> Result<(), Rejected> {
         put_session(&mut self.overlay, None, session);
         self.overlay.put(Table::System, system::nonce_key(session.nonce), encode(&session.client));
-        self.update_counters(|counters| {
-            counters.sessions = counters.sessions.checked_add(1)?;
-            Some(())
-        })
+        self.add_to_counter(|counters| &mut counters.sessions, 1)
     }
     pub(crate) fn put_session(&mut self, old: &Session, new: &Session) {
         put_session(&mut self.overlay, Some(old), new);
@@ -543,10 +536,7 @@ impl<'a> Change<'a> {
         self.overlay.remove(Table::Session, format::session_key(session.client));
         self.overlay.remove(Table::System, system::nonce_key(session.nonce));
         self.overlay.remove(Table::System, system::session_expiry_key(session.expires_at, session.client));
-        self.update_counters(|counters| {
-            counters.sessions = counters.sessions.checked_sub(1)?;
-            Some(())
-        })
+        self.add_to_counter(|counters| &mut counters.sessions, -1)
     }
     /// Stores the answer to an earlier client request that this command completes, such as a large snapshot.
     pub(crate) fn put_reply(&mut self, request: RequestId, command: u8, result: Result<Applied, Rejected>) {
