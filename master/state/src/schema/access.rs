@@ -7,7 +7,7 @@ use gfs_proto::access::{Confinement, Fingerprint, Mode, User, UserKind};
 use gfs_proto::id::{LogIndex, Uuid};
 use gfs_proto::time::UnixMs;
 
-use crate::schema::codec::{Encodable, record, tagged, versioned};
+use crate::schema::codec::{Encodable, record, stored_as, tagged, versioned};
 use crate::schema::reply::Rejected;
 use crate::schema::share_links::{LINKS_MAX, LINKS_OF_USER_MAX};
 
@@ -36,15 +36,8 @@ impl Encodable for SecretBytes {
         Vec::decode_from(bytes).map(Self)
     }
 }
-impl Encodable for Fingerprint {
-    fn encode_into(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.0);
-    }
-    fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
-        let (hash, rest) = bytes.split_first_chunk()?;
-        *bytes = rest;
-        Some(Self(*hash))
-    }
+stored_as! {
+    Fingerprint as [u8; 32]: |fingerprint| fingerprint.0, |hash| Some(Self(hash));
 }
 impl Encodable for CertificateAuthority {
     fn encode_into(&self, out: &mut Vec<u8>) {

@@ -24,6 +24,7 @@ use gfs_proto::id::{
 use gfs_proto::path::FilePath;
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::UnixMs;
+use gfs_proto::versions::Versioning;
 
 /// The format that this release writes; the first byte of every record.
 pub const FORMAT: u8 = 1;
@@ -163,12 +164,12 @@ impl Encodable for String {
     }
 }
 
-impl Encodable for [u8; 16] {
+impl<const N: usize> Encodable for [u8; N] {
     fn encode_into(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(self);
     }
     fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
-        take_bytes(bytes, 16)?.try_into().ok()
+        take_bytes(bytes, N)?.try_into().ok()
     }
 }
 
@@ -247,44 +248,37 @@ impl<T: Encodable> Encodable for Framed<T> {
     }
 }
 
-impl Encodable for FilePath {
-    fn encode_into(&self, out: &mut Vec<u8>) {
-        self.as_str().to_owned().encode_into(out);
-    }
-    fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
-        Self::parse(&String::decode_from(bytes)?).ok()
-    }
+/// Gives a type the encoding of another one. Each row is `Type as Stored: to_stored, from_stored;`, where
+/// `from_stored` returns `None` for a malformed value.
+macro_rules! stored_as {
+    ($($(#[$meta:meta])* $type:ty as $stored:ty: $to_stored:expr, $from_stored:expr;)*) => {$(
+        $(#[$meta])*
+        impl $crate::schema::codec::Encodable for $type {
+            fn encode_into(&self, out: &mut Vec<u8>) {
+                let to_stored: fn(&Self) -> $stored = $to_stored;
+                $crate::schema::codec::Encodable::encode_into(&to_stored(self), out);
+            }
+            fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
+                <$stored as $crate::schema::codec::Encodable>::decode_from(bytes).and_then($from_stored)
+            }
+        }
+    )*};
 }
+pub(crate) use stored_as;
 
-impl Encodable for ChunkBytes {
-    fn encode_into(&self, out: &mut Vec<u8>) {
-        self.raw().encode_into(out);
-    }
-    fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
-        Self::parse(u64::decode_from(bytes)?).ok()
-    }
-}
-
-impl Encodable for RequestId {
-    fn encode_into(&self, out: &mut Vec<u8>) {
-        (self.client, self.sequence).encode_into(out);
-    }
-    fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
-        let (client, sequence) = Encodable::decode_from(bytes)?;
-        Some(Self { client, sequence })
-    }
+stored_as! {
+    FilePath as String: |path| path.as_str().to_owned(), |text| Self::parse(&text).ok();
+    ChunkBytes as u64: |size| size.raw().into(), |size| Self::parse(size).ok();
+    RequestId as (ClientId, u64):
+        |id| (id.client, id.sequence),
+        |(client, sequence)| Some(Self { client, sequence });
+    ClusterId as [u8; 16]: |id| id.bytes(), |bytes| Some(Self::from_bytes(bytes));
+    Uuid as [u8; 16]: |id| id.bytes(), |bytes| Some(Self::from_bytes(bytes));
 }
 
 macro_rules! number_fields {
     ($($id:ident($raw:ty)),* $(,)?) => {$(
-        impl Encodable for $id {
-            fn encode_into(&self, out: &mut Vec<u8>) {
-                self.raw().encode_into(out);
-            }
-            fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
-                <$raw>::decode_from(bytes).map(Self::from_raw)
-            }
-        }
+        stored_as! { $id as $raw: |id| id.raw(), |raw| Some(Self::from_raw(raw)); }
     )*};
 }
 number_fields!(
@@ -298,20 +292,6 @@ number_fields!(
     LogIndex(u64),
     UnixMs(u64),
 );
-
-macro_rules! id128_fields {
-    ($($id:ident),* $(,)?) => {$(
-        impl Encodable for $id {
-            fn encode_into(&self, out: &mut Vec<u8>) {
-                self.bytes().encode_into(out);
-            }
-            fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
-                Encodable::decode_from(bytes).map(Self::from_bytes)
-            }
-        }
-    )*};
-}
-id128_fields!(ClusterId, Uuid);
 
 /// Defines a struct and its encoding: the fields in this order. Any change of the fields needs a new [`FORMAT`].
 macro_rules! record {
@@ -461,7 +441,7 @@ macro_rules! sparse_fields {
         }
     )*};
 }
-sparse_fields!(u32, u64, bool);
+sparse_fields!(u32, u64, bool, Versioning);
 
 /// Defines a sparse struct and its encoding. The tags are in ascending order, and never reused. The struct
 /// must be the last field of its record, because decoding takes all remaining bytes.

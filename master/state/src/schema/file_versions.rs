@@ -17,7 +17,7 @@ use gfs_proto::time::UnixMs;
 use gfs_proto::versions::{RetentionMode, VersionId, VersionRule, Versioning};
 
 use crate::schema::attributes::{FormerDirectory, Sums};
-use crate::schema::codec::{Encodable, SparseField, record, sparse};
+use crate::schema::codec::{Encodable, record, sparse, stored_as};
 use crate::schema::format::{Entry, Place};
 use crate::schema::reply::Rejected;
 
@@ -230,22 +230,9 @@ pub fn refusal(rule: VersionRule, what: impl Display) -> Rejected {
     Rejected::Versions { what: what.to_string(), rule, until: UnixMs::default() }
 }
 
-impl Encodable for VersionRule {
-    fn encode_into(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
-    fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
-        Self::from_tag(u8::decode_from(bytes)?)
-    }
-}
-
-impl Encodable for RetentionMode {
-    fn encode_into(&self, out: &mut Vec<u8>) {
-        (*self == Self::Compliance).encode_into(out);
-    }
-    fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
-        bool::decode_from(bytes).map(Self::compliance_if)
-    }
+stored_as! {
+    VersionRule as u8: |rule| *rule as u8, Self::from_tag;
+    RetentionMode as bool: |mode| *mode == Self::Compliance, |flag| Some(Self::compliance_if(flag));
 }
 
 impl Encodable for Versioning {
@@ -258,14 +245,6 @@ impl Encodable for Versioning {
     }
     fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
         [Self::Off, Self::On, Self::Suspended].get(usize::from(u8::decode_from(bytes)?)).copied()
-    }
-}
-impl SparseField for Versioning {
-    fn encode_present(&self, out: &mut Vec<u8>) {
-        self.encode_into(out);
-    }
-    fn overwrite_present(&mut self, bytes: &mut &[u8]) -> Option<()> {
-        self.overwrite_from(bytes)
     }
 }
 

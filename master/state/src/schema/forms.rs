@@ -6,7 +6,7 @@ use std::fmt;
 use gfs_proto::coding::{Code, DescriptionHash, ShardIndex};
 use gfs_proto::id::{ChunkVersion, ServerId};
 
-use crate::schema::codec::{Encodable, record, tagged};
+use crate::schema::codec::{Encodable, record, stored_as, tagged};
 use crate::schema::format::Chunk;
 
 record! {
@@ -132,33 +132,10 @@ impl fmt::Display for Form {
     }
 }
 
-impl Encodable for Code {
-    fn encode_into(&self, out: &mut Vec<u8>) {
-        self.raw().encode_into(out);
-    }
-    fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
-        Self::from_raw(u32::decode_from(bytes)?)
-    }
-}
-
-impl Encodable for ShardIndex {
-    fn encode_into(&self, out: &mut Vec<u8>) {
-        out.push(self.raw());
-    }
-    fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
-        Self::new(u8::decode_from(bytes)?.into())
-    }
-}
-
-impl Encodable for DescriptionHash {
-    fn encode_into(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.bytes());
-    }
-    fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
-        let (hash, rest) = bytes.split_first_chunk()?;
-        *bytes = rest;
-        Some(Self::from_bytes(*hash))
-    }
+stored_as! {
+    Code as u32: |code| code.raw(), Self::from_raw;
+    ShardIndex as u8: |index| index.raw(), |index| Self::new(index.into());
+    DescriptionHash as [u8; 32]: |hash| hash.bytes(), |bytes| Some(Self::from_bytes(bytes));
 }
 
 impl Encodable for Box<CodedForm> {

@@ -14,27 +14,16 @@ use gfs_proto::volume::{Group, Volume, VolumeState};
 
 use crate::schema::access::{AccessSettings, UserRow};
 use crate::schema::attributes::Changes;
-use crate::schema::codec::{Encodable, Framed, record, tagged};
+use crate::schema::codec::{Framed, record, stored_as, tagged};
 use crate::schema::format::Server;
 use crate::schema::reply::Rejected;
 
-impl Encodable for Group {
-    fn encode_into(&self, out: &mut Vec<u8>) {
-        self.number().encode_into(out);
-    }
-    fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
-        Self::from_number(u32::decode_from(bytes)?)
-    }
-}
-
-/// A state is stored as its number in `common.proto`.
-impl Encodable for VolumeState {
-    fn encode_into(&self, out: &mut Vec<u8>) {
-        i32::from(*self).cast_unsigned().encode_into(out);
-    }
-    fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
-        Self::try_from(u32::decode_from(bytes)?.cast_signed()).ok()
-    }
+stored_as! {
+    Group as u32: |group| group.number(), Self::from_number;
+    /// A state is stored as its number in `common.proto`.
+    VolumeState as u32:
+        |state| i32::from(*state).cast_unsigned(),
+        |number| Self::try_from(number.cast_signed()).ok();
 }
 
 record! {
