@@ -106,20 +106,8 @@ pub(crate) fn replace_chunk_by_copy(
     if !is_coded && !members.iter().all(|server| shared.members.contains(server)) {
         return Err(Rejected::BadGrant { rule: GrantRule::BaseConfirmed {} });
     }
-    let first = ChunkVersion::NONE.next();
     change.increment_chunk_count()?;
-    let own = Chunk {
-        handle: copy,
-        file,
-        goal: entry.replication,
-        references: 1,
-        history: Default::default(),
-        version: first,
-        confirmed: first,
-        members: members.to_vec(),
-        pending: None,
-        lease: None,
-    };
+    let own = Chunk::already_written(copy, file, entry.replication, members);
     change.put_chunk(&own);
     // Copy the count of operators' `fsck --accept` decisions: from it, writers learn that data may be lost.
     let decisions = read::decision_count(change.view(), old)?;

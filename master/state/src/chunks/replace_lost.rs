@@ -60,20 +60,8 @@ pub(crate) fn replace_lost_chunk(
     lease::check_members(change.view(), members, |_| true)?;
     // Start at version 1, although the replicas have a higher one. The next grant compares the replicas and gives
     // all of them a new version. If the copy is coded, that grant finds its shards, which are newer than this row.
-    let version = ChunkVersion::NONE.next();
     change.increment_chunk_count()?;
-    change.put_chunk(&Chunk {
-        handle: copy,
-        file,
-        goal: old.replication,
-        references: 1,
-        history: Default::default(),
-        version,
-        confirmed: version,
-        members: members.to_vec(),
-        pending: None,
-        lease: None,
-    });
+    change.put_chunk(&Chunk::already_written(copy, file, old.replication, members));
     change.put_file_chunk(file, index, copy);
     if !is_added {
         change.put_or_remove_watched_chunk(lost, file, None);

@@ -213,18 +213,7 @@ fn put_draft_as_chunk(
         return Err(Rejected::VersionMismatch { handle, asked: version, here });
     }
     change.increment_chunk_count()?;
-    change.put_chunk(&Chunk {
-        handle,
-        file: file.id,
-        goal: file.replication,
-        references: 1,
-        history: Default::default(),
-        version,
-        confirmed: version,
-        members: members.to_vec(),
-        pending: None,
-        lease: None,
-    });
+    change.put_chunk(&Chunk::already_written(handle, file.id, file.replication, members));
     change.put_file_chunk(file.id, ChunkIndex::default(), handle);
     Ok(())
 }

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use gfs_proto::coding::{Code, DescriptionHash, ShardIndex};
-use gfs_proto::id::{ChunkVersion, ServerId};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 
 use crate::schema::codec::{Encodable, record, stored_as, tagged};
 use crate::schema::format::Chunk;
@@ -80,6 +80,28 @@ impl CodedForm {
 }
 
 impl Chunk {
+    /// A new chunk of one file, whose `members` have its first version already.
+    pub(crate) fn already_written(
+        handle: ChunkHandle,
+        file: EntryId,
+        goal: u32,
+        members: &[ServerId],
+    ) -> Self {
+        let version = ChunkVersion::NONE.next();
+        Self {
+            handle,
+            file,
+            goal,
+            references: 1,
+            history: Default::default(),
+            version,
+            confirmed: version,
+            members: members.to_vec(),
+            pending: None,
+            lease: None,
+        }
+    }
+
     /// The confirmed shards; `None` if the confirmed members have replicas.
     pub fn coded(&self) -> Option<&CodedForm> {
         self.history.coded.as_deref()
