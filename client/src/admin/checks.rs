@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use gfs_types::time::to_millis;
 use gfs_types::{Result, pb};
 
 use crate::state::master_group::MasterGroup;
-use crate::values::durations::to_ms;
 
 /// How often the leader is asked how far a comparison is.
 const POLL_PERIOD: Duration = Duration::from_millis(200);
@@ -19,7 +19,7 @@ impl MasterGroup {
     requests! { change_setting:
         set_deletions(allowed: bool) -> () = checks.set_deletions(pb::SetDeletionsRequest { allowed });
         set_backup_period(period: Duration) -> () =
-            checks.set_backup_period(pb::SetBackupPeriodRequest { period_ms: to_ms(period) });
+            checks.set_backup_period(pb::SetBackupPeriodRequest { period_ms: to_millis(period) });
     }
 
     /// `add_rows` gets the number of rows that were compared since its last call.

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use gfs_transport::leader::Master;
 use gfs_types::id::{EntryId, ServerId};
+use gfs_types::time::to_millis;
 use gfs_types::{Error, Result, pb};
 
 use crate::state::master_group::MasterGroup;
 use crate::state::session::Answer;
-use crate::values::durations::to_ms;
 
 /// A chunkserver in the cluster's list.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -115,9 +115,9 @@ impl MasterGroup {
         drain_server(server: ServerId, cancel: bool) -> () =
             servers.drain(pb::DrainRequest { server: server.raw(), cancel });
         maintain_server(server: ServerId, duration: Duration) -> () =
-            servers.maintain(pb::MaintainRequest { server: server.raw(), duration_ms: to_ms(duration) });
+            servers.maintain(pb::MaintainRequest { server: server.raw(), duration_ms: to_millis(duration) });
         set_lost_after(time: Duration) -> () =
-            servers.set_lost_after(pb::SetLostAfterRequest { lost_after_ms: to_ms(time) });
+            servers.set_lost_after(pb::SetLostAfterRequest { lost_after_ms: to_millis(time) });
         set_repair_rate(bytes_per_second: u64) -> () =
             servers.set_repair_rate(pb::SetRepairRateRequest { bytes_per_second });
     }

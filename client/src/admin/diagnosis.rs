@@ -8,11 +8,11 @@ use gfs_transport::net;
 use gfs_types::coding::Code;
 use gfs_types::id::{EntryId, shorten_server_id};
 use gfs_types::limits::RELAY_TIMEOUT;
+use gfs_types::time::to_millis;
 use gfs_types::volume::Volume;
 use gfs_types::{Error, Result, Retry, pb};
 
 use crate::state::master_group::{MasterGroup, unimplemented_to_not_upgraded};
-use crate::values::durations::to_ms;
 
 /// How many masters are tried as the relay of one question.
 const RELAYS_MAX: usize = 3;
@@ -113,7 +113,7 @@ impl MasterGroup {
         filter: &str,
         duration: Duration,
     ) -> Result<pb::ProcessReport> {
-        let duration_ms = to_ms(duration);
+        let duration_ms = to_millis(duration);
         let log = Some(pb::LogChange { filter: filter.to_owned(), duration_ms });
         self.ask_process(process, pb::ProcessQuestion { log, ..Default::default() }).await
     }

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use gfs_types::overview::{ClusterOverview, FindingChange, TrafficCurve};
+use gfs_types::time::to_millis;
 use gfs_types::{Error, Result, Retry, pb};
 
 use crate::state::master_group::MasterGroup;
-use crate::values::durations::to_ms;
 
 /// If no leader answers for this long, the overview says so. An election takes far less.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(4);
@@ -25,7 +25,7 @@ impl MasterGroup {
     requests! { ask_upgraded_leader:
         traffic(span: Span) -> TrafficCurve = insight.traffic(pb::TrafficRequest { day: span == Span::Day });
         finding_changes(age: Duration) -> Vec<FindingChange> =
-            insight.finding_changes(pb::FindingChangesRequest { age_ms: to_ms(age) }).changes;
+            insight.finding_changes(pb::FindingChangesRequest { age_ms: to_millis(age) }).changes;
         full_quotas() -> Vec<String> = insight.full_quotas(pb::FullQuotasRequest {}).directories;
         space_usage() -> pb::SpaceUsage = insight.space(pb::SpaceRequest {});
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use gfs_transport::outcome::Watch;
 use gfs_types::id::TraceId;
+use gfs_types::time::to_millis;
 use gfs_types::versions::VersionRule;
 use gfs_types::{Error as Cause, Retry};
 

@@ -3,9 +3,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use gfs_types::pb;
+use gfs_types::time::to_millis;
 use gfs_types::versions::RetentionMode;
-
-use crate::values::durations::to_ms;
 
 /// The latest date of a retention: the end of the year 9999.
 const UNTIL_MAX_MS: u64 = 253_402_300_799_000;
@@ -30,7 +29,7 @@ impl Retention {
         Self { mode: RetentionMode::compliance_if(retention.is_compliance), until }
     }
     pub(crate) fn to_message(self) -> pb::Retention {
-        let until_ms = to_ms(self.until.duration_since(UNIX_EPOCH).unwrap_or_default());
+        let until_ms = to_millis(self.until.duration_since(UNIX_EPOCH).unwrap_or_default());
         pb::Retention { is_compliance: self.mode == RetentionMode::Compliance, until_ms }
     }
 }
@@ -94,10 +93,10 @@ impl ObjectLock {
     }
     pub(crate) fn to_message(self) -> pb::ObjectLock {
         pb::ObjectLock {
-            default_ms: self.default.map(|default| to_ms(default.period)),
+            default_ms: self.default.map(|default| to_millis(default.period)),
             is_compliance: self.default.is_some_and(|default| default.mode == RetentionMode::Compliance),
             is_in_years: self.default.is_some_and(|default| default.is_in_years),
-            longest_ms: self.longest.map(to_ms),
+            longest_ms: self.longest.map(to_millis),
         }
     }
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use gfs_transport::trace;
 use gfs_types::id::TraceId;
+use gfs_types::time::to_millis;
 use gfs_types::volume::Volume;
 use gfs_types::{Result, pb};
 
 use super::{SHORT_TIMEOUT, Scope, Selection};
 use crate::admin::diagnosis::{ServerProcess, list_processes};
 use crate::admin::traces::TrailNotes;
-use crate::values::durations::to_ms;
 
 impl Scope {
     #[gfs_transport::boxed]
@@ -52,7 +52,7 @@ impl Scope {
     }
 
     pub(crate) async fn slow_calls(&self, age: Duration) -> Result<TrailNotes> {
-        let age_ms = to_ms(age).max(1);
+        let age_ms = to_millis(age).max(1);
         self.collect_notes(pb::CallsRequest { age_ms, ..Default::default() }).await
     }
 
