@@ -11,7 +11,7 @@ use pyo3::prelude::*;
 use tokio::sync::Notify;
 
 use crate::convert::{
-    Attributes, Changes, Content, Entry, Location, Path, Usage, Volume, invalid_input, parse_kind,
+    Attributes, Changes, Content, Entry, Location, Path, Usage, Volume, dicts, invalid_input, parse_kind,
     parse_seconds, parse_version, raise, time_from_ns, xattrs_of,
 };
 use crate::events::Events;
@@ -147,14 +147,15 @@ struct LockOptions {
     range: Option<(u64, Option<u64>)>,
 }
 
-/// A user of a secured cluster, as a `dict`.
-#[derive(IntoPyObject)]
-struct User {
-    kind: &'static str,
-    uid: u32,
-    gid: u32,
-    groups: Vec<u32>,
-    root: bool,
+dicts! {
+    /// A user of a secured cluster, as a `dict`.
+    struct User from (user: fs::User) {
+        kind: &'static str = user.kind.name(),
+        uid: u32 = user.uid,
+        gid: u32 = user.gid,
+        groups: Vec<u32> = user.groups,
+        root: bool = user.root,
+    }
 }
 
 fn parse_token(text: &str) -> PyResult<Token> {
@@ -211,14 +212,7 @@ impl Connection {
 
     /// `None` without a token.
     fn user(&self, py: Python<'_>) -> PyResult<Option<User>> {
-        let user = block_on(py, self.0.get()?.identity())?.user;
-        Ok(user.map(|fs::User { kind, uid, gid, groups, root, .. }| User {
-            kind: kind.name(),
-            uid,
-            gid,
-            groups,
-            root,
-        }))
+        Ok(block_on(py, self.0.get()?.identity())?.user.map(Into::into))
     }
 
     fn close(&self, py: Python<'_>) -> PyResult<()> {

@@ -171,12 +171,39 @@ pub(crate) fn copy_to_view(bytes: &[u8], view: &Bound<'_, PyAny>) -> PyResult<()
     PyBuffer::<u8>::get(&start)?.copy_from_slice(view.py(), bytes)
 }
 
-/// Read from a `gfs.Coding`, and returned as a `dict` of its fields.
-#[derive(FromPyObject, IntoPyObject)]
-struct Coding {
-    code: Option<String>,
-    after_seconds: f64,
-    racks: Option<u32>,
+/// Declares results that Python gets as a `dict`: each row has a key, its type and its value.
+///
+/// `struct Name from (argument: Source) { key: Type = value, }` gives the struct and its `From<Source>`.
+macro_rules! dicts {
+    ($(
+        $(#[$attribute:meta])*
+        $visibility:vis struct $name:ident from ($argument:ident: $source:ty) {
+            $($(#[$key_attribute:meta])* $key:ident: $type:ty = $value:expr,)+
+        }
+    )+) => {$(
+        $(#[$attribute])*
+        #[derive(IntoPyObject)]
+        $visibility struct $name {
+            $($(#[$key_attribute])* $key: $type,)+
+        }
+
+        impl From<$source> for $name {
+            fn from($argument: $source) -> Self {
+                Self { $($key: $value,)+ }
+            }
+        }
+    )+};
+}
+pub(crate) use dicts;
+
+dicts! {
+    /// Read from a `gfs.Coding`, and returned as a `dict` of its fields.
+    #[derive(FromPyObject)]
+    struct Coding from (coding: fs::Coding) {
+        code: Option<String> = coding.code.map(|code| code.to_string()),
+        after_seconds: f64 = coding.after.as_secs_f64(),
+        racks: Option<u32> = coding.racks,
+    }
 }
 
 impl Coding {
@@ -184,13 +211,6 @@ impl Coding {
         let Some(code) = self.code else { return Ok(fs::Coding::none()) };
         let code = code.parse::<fs::Code>().map_err(|error| raise(error.into()))?;
         Ok(fs::Coding::new(code).after(parse_seconds(self.after_seconds)?).racks(self.racks))
-    }
-}
-
-impl From<fs::Coding> for Coding {
-    fn from(coding: fs::Coding) -> Self {
-        let code = coding.code.map(|code| code.to_string());
-        Self { code, after_seconds: coding.after.as_secs_f64(), racks: coding.racks }
     }
 }
 
@@ -239,120 +259,60 @@ pub(crate) fn name_of_kind(kind: Kind) -> &'static str {
     KINDS.iter().find(|(known, _)| *known == kind).map_or("other", |(_, name)| name)
 }
 
-/// The fields of `gfs.Attributes`, as a `dict`.
-#[derive(IntoPyObject)]
-pub(crate) struct Attributes {
-    id: u64,
-    kind: &'static str,
-    name: String,
-    parent: Option<u64>,
-    size: Option<u64>,
-    size_is_exact: bool,
-    created_ns: i128,
-    modified_ns: i128,
-    changed_ns: i128,
-    accessed_ns: Option<i128>,
-    version: String,
-    permissions: u32,
-    owner: Option<u32>,
-    group: Option<u32>,
-    links: u32,
-    replication: Option<u32>,
-    trash_seconds: Option<f64>,
-    coding: Option<Coding>,
-    target: Option<String>,
-    device: Option<(u32, u32)>,
-    xattrs: BTreeMap<String, Content>,
-    volume: u32,
-    is_stub: bool,
-    versioning: String,
-    object_lock: Option<ObjectLock>,
-    version_id: String,
-    is_immutable: bool,
-    retention: Option<Retention>,
-    legal_hold: bool,
-}
-
-impl From<fs::Attributes> for Attributes {
-    fn from(entry: fs::Attributes) -> Self {
-        Self {
-            id: entry.id.raw(),
-            kind: name_of_kind(entry.kind),
-            version: entry.version().to_string(),
-            target: entry.is_symlink().then(|| entry.target.clone()),
-            volume: entry.volume(),
-            is_stub: entry.is_stub,
-            versioning: entry.versioning.to_string(),
-            object_lock: entry.object_lock.map(Into::into),
-            version_id: entry.version_id.to_string(),
-            is_immutable: entry.is_immutable,
-            retention: entry.retention.map(Into::into),
-            legal_hold: entry.legal_hold == Some(true),
-            name: entry.name,
-            parent: entry.parent.map(EntryId::raw),
-            size: entry.length,
-            size_is_exact: entry.settled && entry.length.is_some(),
-            created_ns: time_to_ns(entry.created),
-            modified_ns: time_to_ns(entry.modified),
-            changed_ns: time_to_ns(entry.changed),
-            accessed_ns: entry.accessed.map(time_to_ns),
-            permissions: entry.mode,
-            owner: entry.owner,
-            group: entry.group,
-            links: entry.links,
-            replication: entry.replication,
-            trash_seconds: entry.trash.map(|time| time.as_secs_f64()),
-            coding: entry.coding.map(Into::into),
-            device: entry.device,
-            xattrs: xattrs_of(entry.extended),
-        }
+dicts! {
+    /// The fields of `gfs.Attributes`, as a `dict`.
+    pub(crate) struct Attributes from (entry: fs::Attributes) {
+        id: u64 = entry.id.raw(),
+        kind: &'static str = name_of_kind(entry.kind),
+        parent: Option<u64> = entry.parent.map(EntryId::raw),
+        size: Option<u64> = entry.length,
+        size_is_exact: bool = entry.settled && entry.length.is_some(),
+        created_ns: i128 = time_to_ns(entry.created),
+        modified_ns: i128 = time_to_ns(entry.modified),
+        changed_ns: i128 = time_to_ns(entry.changed),
+        accessed_ns: Option<i128> = entry.accessed.map(time_to_ns),
+        version: String = entry.version().to_string(),
+        permissions: u32 = entry.mode,
+        owner: Option<u32> = entry.owner,
+        group: Option<u32> = entry.group,
+        links: u32 = entry.links,
+        replication: Option<u32> = entry.replication,
+        trash_seconds: Option<f64> = entry.trash.map(|time| time.as_secs_f64()),
+        coding: Option<Coding> = entry.coding.map(Into::into),
+        target: Option<String> = entry.is_symlink().then(|| entry.target.clone()),
+        device: Option<(u32, u32)> = entry.device,
+        volume: u32 = entry.volume(),
+        is_stub: bool = entry.is_stub,
+        versioning: String = entry.versioning.to_string(),
+        object_lock: Option<ObjectLock> = entry.object_lock.map(Into::into),
+        version_id: String = entry.version_id.to_string(),
+        is_immutable: bool = entry.is_immutable,
+        retention: Option<Retention> = entry.retention.map(Into::into),
+        legal_hold: bool = entry.legal_hold == Some(true),
+        name: String = entry.name,
+        xattrs: BTreeMap<String, Content> = xattrs_of(entry.extended),
     }
-}
 
-/// The fields of `gfs.Usage`, as a `dict`.
-#[derive(IntoPyObject)]
-pub(crate) struct Usage {
-    files: u64,
-    directories: u64,
-    bytes: u64,
-    entries_max: Option<u64>,
-    bytes_max: Option<u64>,
-    bytes_left: Option<u64>,
-    replication: Option<u32>,
-    complete: bool,
-    versions: u64,
-    version_bytes: u64,
-}
-
-impl From<fs::Usage> for Usage {
-    fn from(usage: fs::Usage) -> Self {
-        Self {
-            files: usage.files,
-            directories: usage.directories,
-            bytes: usage.bytes,
-            entries_max: usage.entries_max,
-            bytes_max: usage.bytes_max,
-            bytes_left: usage.bytes_left,
-            replication: usage.replication,
-            complete: usage.complete,
-            versions: usage.versions,
-            version_bytes: usage.version_bytes,
-        }
+    /// The fields of `gfs.Usage`, as a `dict`.
+    pub(crate) struct Usage from (usage: fs::Usage) {
+        files: u64 = usage.files,
+        directories: u64 = usage.directories,
+        bytes: u64 = usage.bytes,
+        entries_max: Option<u64> = usage.entries_max,
+        bytes_max: Option<u64> = usage.bytes_max,
+        bytes_left: Option<u64> = usage.bytes_left,
+        replication: Option<u32> = usage.replication,
+        complete: bool = usage.complete,
+        versions: u64 = usage.versions,
+        version_bytes: u64 = usage.version_bytes,
     }
-}
 
-/// The fields of `gfs.Volume`, as a `dict`.
-#[derive(IntoPyObject)]
-pub(crate) struct Volume {
-    number: u32,
-    path: String,
-    masters: Vec<String>,
-    state: &'static str,
-}
-
-impl From<fs::Volume> for Volume {
-    fn from(volume: fs::Volume) -> Self {
-        Self { number: volume.number, path: volume.path, masters: volume.masters, state: volume.state.name() }
+    /// The fields of `gfs.Volume`, as a `dict`.
+    pub(crate) struct Volume from (volume: fs::Volume) {
+        number: u32 = volume.number,
+        path: String = volume.path,
+        masters: Vec<String> = volume.masters,
+        state: &'static str = volume.state.name(),
     }
 }
 

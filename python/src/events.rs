@@ -8,20 +8,21 @@ use pyo3::prelude::*;
 use tokio::sync::{Mutex, MutexGuard, Notify};
 use tokio::time::timeout;
 
-use crate::convert::{invalid_input, name_of_kind, parse_seconds, raise};
+use crate::convert::{dicts, invalid_input, name_of_kind, parse_seconds, raise};
 use crate::runtime::{ProcessLocal, block_if_pending, block_on};
 
-#[derive(IntoPyObject)]
-pub(crate) struct Event {
-    kind: &'static str,
-    path: String,
-    moved_from: Option<String>,
-    id: u64,
-    entry_kind: &'static str,
-    length: Option<u64>,
-    has_entries: bool,
-    version: Option<String>,
-    time: f64,
+dicts! {
+    pub(crate) struct Event from (event: fs::Event) {
+        kind: &'static str = event.kind.name(),
+        path: String = event.path,
+        moved_from: Option<String> = event.moved_from,
+        id: u64 = event.id.raw(),
+        entry_kind: &'static str = name_of_kind(event.entry_kind),
+        length: Option<u64> = event.length,
+        has_entries: bool = event.has_entries,
+        version: Option<String> = event.version,
+        time: f64 = event.time.duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
+    }
 }
 
 #[pyclass(frozen, module = "gfs._native")]
@@ -59,17 +60,7 @@ impl Events {
         };
         // The error is raised after the future has unlocked the reader: Python may run a signal handler meanwhile.
         let event = block_if_pending(py, next.map(Ok))?.map_err(raise)?;
-        Ok(event.map(|event| Event {
-            kind: event.kind.name(),
-            path: event.path,
-            moved_from: event.moved_from,
-            id: event.id.raw(),
-            entry_kind: name_of_kind(event.entry_kind),
-            length: event.length,
-            has_entries: event.has_entries,
-            version: event.version,
-            time: event.time.duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
-        }))
+        Ok(event.map(Into::into))
     }
 
     fn wait(&self, py: Python<'_>, seconds: f64) -> PyResult<bool> {

@@ -7,7 +7,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use tokio::sync::Mutex;
 
-use crate::convert::{Attributes, Content, copy_to_view};
+use crate::convert::{Attributes, Content, copy_to_view, dicts};
 use crate::cursor::Cursor;
 use crate::runtime::{ProcessLocal, block_on};
 
@@ -234,30 +234,18 @@ impl Pieces {
     }
 }
 
-/// A chunk and its replicas, as a `dict`.
-#[derive(IntoPyObject)]
-struct ChunkLocation {
-    offset: u64,
-    size: u64,
-    replicas: Vec<ReplicaLocation>,
-}
+dicts! {
+    /// A chunk and its replicas, as a `dict`.
+    struct ChunkLocation from (chunk: fs::ChunkLocation) {
+        offset: u64 = chunk.offset,
+        size: u64 = chunk.length,
+        replicas: Vec<ReplicaLocation> = chunk.replicas.into_iter().map(Into::into).collect(),
+    }
 
-#[derive(IntoPyObject)]
-struct ReplicaLocation {
-    address: String,
-    host: String,
-    rack: String,
-}
-
-impl From<fs::ChunkLocation> for ChunkLocation {
-    fn from(chunk: fs::ChunkLocation) -> Self {
-        let convert =
-            |at: fs::ReplicaLocation| ReplicaLocation { address: at.address, host: at.host, rack: at.rack };
-        Self {
-            offset: chunk.offset,
-            size: chunk.length,
-            replicas: chunk.replicas.into_iter().map(convert).collect(),
-        }
+    struct ReplicaLocation from (replica: fs::ReplicaLocation) {
+        address: String = replica.address,
+        host: String = replica.host,
+        rack: String = replica.rack,
     }
 }
 

@@ -1,13 +1,14 @@
 //! Locks. The runtime's threads keep them valid, whoever has the GIL.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use gfs_client::fs::{self, Gfs, ListedLock};
 use pyo3::prelude::*;
 use tokio::time::timeout;
 
 use crate::connection::Connection;
-use crate::convert::parse_seconds;
+use crate::convert::{dicts, parse_seconds};
 use crate::runtime::{ProcessLocal, block_on};
 
 #[pyclass(frozen, module = "gfs._native")]
@@ -59,39 +60,20 @@ impl Lock {
     }
 }
 
-/// The fields of `gfs.ListedLock`, as a `dict`.
-#[derive(IntoPyObject)]
-pub(crate) struct Listed {
-    path: Option<String>,
-    file_id: u64,
-    shared: bool,
-    range: Option<(u64, Option<u64>)>,
-    is_waiting: bool,
-    is_ended: bool,
-    session: u64,
-    client: String,
-    user: Option<String>,
-    token: Option<u64>,
-    age_seconds: f64,
-    silent_seconds: f64,
-}
-
-impl From<ListedLock> for Listed {
-    fn from(lock: ListedLock) -> Self {
-        let seconds = |ms| std::time::Duration::from_millis(ms).as_secs_f64();
-        Self {
-            path: Some(lock.path).filter(|path| !path.is_empty()),
-            file_id: lock.file,
-            shared: !lock.is_exclusive,
-            range: lock.is_fcntl.then_some((lock.start, lock.end)),
-            is_waiting: lock.is_waiting,
-            is_ended: lock.is_ended,
-            session: lock.session,
-            client: lock.name,
-            user: Some(lock.user).filter(|user| !user.is_empty()),
-            token: (!lock.is_waiting).then_some(lock.token),
-            age_seconds: seconds(lock.age_ms),
-            silent_seconds: seconds(lock.silent_ms),
-        }
+dicts! {
+    /// The fields of `gfs.ListedLock`, as a `dict`.
+    pub(crate) struct Listed from (lock: ListedLock) {
+        path: Option<String> = Some(lock.path).filter(|path| !path.is_empty()),
+        file_id: u64 = lock.file,
+        shared: bool = !lock.is_exclusive,
+        range: Option<(u64, Option<u64>)> = lock.is_fcntl.then_some((lock.start, lock.end)),
+        is_waiting: bool = lock.is_waiting,
+        is_ended: bool = lock.is_ended,
+        session: u64 = lock.session,
+        client: String = lock.name,
+        user: Option<String> = Some(lock.user).filter(|user| !user.is_empty()),
+        token: Option<u64> = (!lock.is_waiting).then_some(lock.token),
+        age_seconds: f64 = Duration::from_millis(lock.age_ms).as_secs_f64(),
+        silent_seconds: f64 = Duration::from_millis(lock.silent_ms).as_secs_f64(),
     }
 }

@@ -6,64 +6,39 @@ use gfs_client::fs::{self, DefaultRetention, Gfs, RetentionMode, VersionId, Vers
 use pyo3::prelude::*;
 
 use crate::connection::{Entries, with_flags, with_values};
-use crate::convert::{Attributes, Location, Path, invalid_input, parse_seconds, raise, time_to_ns};
+use crate::convert::{Attributes, Location, Path, dicts, invalid_input, parse_seconds, raise, time_to_ns};
 use crate::runtime::{ProcessLocal, block_on};
 
-#[derive(FromPyObject, IntoPyObject)]
-#[pyo3(from_item_all)]
-pub(crate) struct Retention {
-    is_compliance: bool,
-    until_ms: u64,
-}
+dicts! {
+    #[derive(FromPyObject)]
+    #[pyo3(from_item_all)]
+    pub(crate) struct Retention from (retention: fs::Retention) {
+        is_compliance: bool = retention.mode == RetentionMode::Compliance,
+        until_ms: u64 = u64::try_from(time_to_ns(retention.until) / 1_000_000).unwrap_or_default(),
+    }
 
-impl From<fs::Retention> for Retention {
-    fn from(retention: fs::Retention) -> Self {
-        let until_ms = u64::try_from(time_to_ns(retention.until) / 1_000_000).unwrap_or_default();
-        Self { is_compliance: retention.mode == RetentionMode::Compliance, until_ms }
+    #[derive(FromPyObject)]
+    #[pyo3(from_item_all)]
+    pub(crate) struct ObjectLock from (lock: fs::ObjectLock) {
+        /// Whether the mode is compliance, and the seconds.
+        default: Option<(bool, f64)> =
+            lock.default.map(|it| (it.mode == RetentionMode::Compliance, it.period.as_secs_f64())),
+        longest_seconds: Option<f64> = lock.longest.map(|time| time.as_secs_f64()),
+    }
+
+    /// The fields of `gfs.FileVersion`, as a `dict`.
+    pub(crate) struct FileVersion from (version: fs::FileVersion) {
+        key: String = version.key,
+        id: String = version.id.to_string(),
+        file: Option<Attributes> = version.file.map(Into::into),
+        modified_ns: i128 = time_to_ns(version.modified),
+        old_since_ns: Option<i128> = version.old_since.map(time_to_ns),
     }
 }
+
 impl From<Retention> for fs::Retention {
     fn from(Retention { is_compliance, until_ms }: Retention) -> Self {
         Self::new(RetentionMode::compliance_if(is_compliance), UNIX_EPOCH + Duration::from_millis(until_ms))
-    }
-}
-
-#[derive(FromPyObject, IntoPyObject)]
-#[pyo3(from_item_all)]
-pub(crate) struct ObjectLock {
-    /// Whether the mode is compliance, and the seconds.
-    default: Option<(bool, f64)>,
-    longest_seconds: Option<f64>,
-}
-
-impl From<fs::ObjectLock> for ObjectLock {
-    fn from(lock: fs::ObjectLock) -> Self {
-        Self {
-            default: lock.default.map(|it| (it.mode == RetentionMode::Compliance, it.period.as_secs_f64())),
-            longest_seconds: lock.longest.map(|time| time.as_secs_f64()),
-        }
-    }
-}
-
-/// The fields of `gfs.FileVersion`, as a `dict`.
-#[derive(IntoPyObject)]
-pub(crate) struct FileVersion {
-    key: String,
-    id: String,
-    file: Option<Attributes>,
-    modified_ns: i128,
-    old_since_ns: Option<i128>,
-}
-
-impl From<fs::FileVersion> for FileVersion {
-    fn from(version: fs::FileVersion) -> Self {
-        Self {
-            key: version.key,
-            id: version.id.to_string(),
-            file: version.file.map(Into::into),
-            modified_ns: time_to_ns(version.modified),
-            old_since_ns: version.old_since.map(time_to_ns),
-        }
     }
 }
 
