@@ -96,17 +96,6 @@ impl Client {
     pub async fn snapshot(&self, source: &str, target: &str) -> Result<Entry> {
         self.core.masters.snapshot(source, target, &|_| {}).await
     }
-    /// Like [`Client::snapshot`]. While a large snapshot is made, calls `progress` with the number of names and
-    /// chunks that are copied.
-    #[deprecated(note = "use `Gfs::copy(..).progress(..)`")]
-    pub async fn snapshot_with(
-        &self,
-        source: &str,
-        target: &str,
-        progress: &(dyn Fn(u64) + Send + Sync),
-    ) -> Result<Entry> {
-        self.core.masters.snapshot(source, target, progress).await
-    }
     /// Renames a file or directory; `target` must not exist.
     #[deprecated(note = "use `Gfs::rename`")]
     pub async fn rename(&self, source: &str, target: &str) -> Result<()> {
@@ -154,17 +143,6 @@ impl Client {
     pub async fn chunks(&self, path: &str) -> Result<Vec<Chunk>> {
         self.open(path).await?.chunks().await
     }
-    /// The attributes of a file, directory or link.
-    #[deprecated(note = "use `Gfs::attributes`")]
-    pub async fn attributes(&self, at: impl Into<At>) -> Result<Attributes> {
-        self.core.masters.attributes(at).await
-    }
-    /// The attributes of an entry together with up to four of its extended attributes. This takes one request
-    /// to a master.
-    #[deprecated(note = "use `Gfs::attributes_with_extended`")]
-    pub async fn attributes_with(&self, at: impl Into<At>, extended: &[&str]) -> Result<Attributes> {
-        self.core.masters.attributes_with_extended(at, extended).await
-    }
     /// The entries of a directory with their attributes, sorted by name and fetched page by page.
     #[deprecated(note = "use `Gfs::list`")]
     pub fn browse(&self, directory: impl Into<At>) -> BoxStream<'static, Result<Attributes>> {
@@ -191,21 +169,6 @@ impl Client {
     #[deprecated(note = "use `Gfs::hard_link`")]
     pub async fn link(&self, file: impl Into<At>, name: impl Into<At>) -> Result<Attributes> {
         self.core.masters.hard_link(file.into(), name.into()).await
-    }
-    /// Deletes a name. When the last name of a file is deleted, the file goes to the trash.
-    #[deprecated(note = "use `Gfs::remove`")]
-    pub async fn remove(&self, at: impl Into<At>, options: RemoveOptions) -> Result<()> {
-        self.core.masters.remove(at, options).await
-    }
-    /// Moves a file, directory or link, and returns its new attributes.
-    #[deprecated(note = "use `Gfs::rename`")]
-    pub async fn move_to(
-        &self,
-        source: impl Into<At>,
-        target: impl Into<At>,
-        options: MoveOptions,
-    ) -> Result<Attributes> {
-        self.core.masters.move_to(source, target, options).await
     }
     /// Changes attributes.
     #[deprecated(note = "use `Gfs::change`")]
@@ -249,39 +212,6 @@ impl Client {
     #[deprecated(note = "use `fs::File::truncate`")]
     pub async fn truncate(&self, at: impl Into<At>, length: u64) -> Result<Attributes> {
         self.open_at(at).await?.0.truncate(length).await
-    }
-    /// All extended attributes of an entry.
-    #[deprecated(note = "use `Gfs::extended`")]
-    pub async fn extended(&self, at: impl Into<At>) -> Result<BTreeMap<String, Bytes>> {
-        self.core.masters.extended_attributes(at).await
-    }
-    /// The value of one extended attribute; `None` if the entry does not have it.
-    #[deprecated(note = "use `Gfs::extended_value`")]
-    pub async fn extended_value(&self, at: impl Into<At>, name: &str) -> Result<Option<Bytes>> {
-        self.core.masters.extended_value(at, name).await
-    }
-    /// Sets an extended attribute.
-    #[deprecated(note = "use `Gfs::set_extended`")]
-    pub async fn set_extended(
-        &self,
-        at: impl Into<At>,
-        name: &str,
-        value: impl Into<Bytes>,
-        replace: Replace,
-    ) -> Result<Attributes> {
-        self.core.masters.set_extended(at, name, value, replace).await
-    }
-    /// Removes an extended attribute.
-    #[deprecated(note = "use `Gfs::remove_extended`")]
-    pub async fn remove_extended(&self, at: impl Into<At>, name: &str) -> Result<Attributes> {
-        self.core.masters.remove_extended(at, name).await
-    }
-    /// The number of files and directories below a directory, and their bytes. The call is cheap, because the
-    /// masters keep these totals up to date. Only during an upgrade of the masters are the entries counted one by
-    /// one.
-    #[deprecated(note = "use `Gfs::usage`")]
-    pub async fn usage(&self, at: impl Into<At>) -> Result<Usage> {
-        self.core.usage(at).await
     }
     /// Searches a directory tree. Returns entries sorted by path, fetched page by page. The masters search
     /// names and attributes, not file contents.
@@ -392,5 +322,41 @@ impl Client {
     #[deprecated(note = "use `Gfs::claim`")]
     pub async fn claim(&self, directory: EntryId) -> Result<Option<Claim>> {
         Ok(self.core.claim(directory).await?.map(|inner| Claim { inner }))
+    }
+
+    forwarded! {
+        /// Like [`Client::snapshot`]. While a large snapshot is made, calls `progress` with the number of names and
+        /// chunks that are copied.
+        snapshot_with(source: &str, target: &str, progress: &(dyn Fn(u64) + Send + Sync)) -> Entry
+            => core.masters.snapshot, deprecated "use `Gfs::copy(..).progress(..)`";
+        /// The attributes of a file, directory or link.
+        attributes(at: impl Into<At>) -> Attributes
+            => core.masters.attributes, deprecated "use `Gfs::attributes`";
+        /// The attributes of an entry together with up to four of its extended attributes. This takes one request
+        /// to a master.
+        attributes_with(at: impl Into<At>, extended: &[&str]) -> Attributes
+            => core.masters.attributes_with_extended, deprecated "use `Gfs::attributes_with_extended`";
+        /// Deletes a name. When the last name of a file is deleted, the file goes to the trash.
+        remove(at: impl Into<At>, options: RemoveOptions) -> ()
+            => core.masters.remove, deprecated "use `Gfs::remove`";
+        /// Moves a file, directory or link, and returns its new attributes.
+        move_to(source: impl Into<At>, target: impl Into<At>, options: MoveOptions) -> Attributes
+            => core.masters.move_to, deprecated "use `Gfs::rename`";
+        /// All extended attributes of an entry.
+        extended(at: impl Into<At>) -> BTreeMap<String, Bytes>
+            => core.masters.extended_attributes, deprecated "use `Gfs::extended`";
+        /// The value of one extended attribute; `None` if the entry does not have it.
+        extended_value(at: impl Into<At>, name: &str) -> Option<Bytes>
+            => core.masters.extended_value, deprecated "use `Gfs::extended_value`";
+        /// Sets an extended attribute.
+        set_extended(at: impl Into<At>, name: &str, value: impl Into<Bytes>, replace: Replace) -> Attributes
+            => core.masters.set_extended, deprecated "use `Gfs::set_extended`";
+        /// Removes an extended attribute.
+        remove_extended(at: impl Into<At>, name: &str) -> Attributes
+            => core.masters.remove_extended, deprecated "use `Gfs::remove_extended`";
+        /// The number of files and directories below a directory, and their bytes. The call is cheap, because the
+        /// masters keep these totals up to date. Only during an upgrade of the masters are the entries counted one by
+        /// one.
+        usage(at: impl Into<At>) -> Usage => core.usage, deprecated "use `Gfs::usage`";
     }
 }

@@ -56,42 +56,11 @@ impl File {
     pub fn chunk_bytes(&self) -> gfs_types::size::ChunkBytes {
         self.inner.core.chunk_bytes
     }
-    /// The chunks and the locations of their replicas, fresh from the master.
-    #[deprecated(note = "use `Admin::chunks`")]
-    pub async fn chunks(&self) -> Result<Vec<Chunk>> {
-        self.inner.chunks().await
-    }
-    /// The exact current length of the file in bytes: the end of the acknowledged data.
-    #[deprecated(note = "use `fs::File::len`")]
-    pub async fn len(&self) -> Result<u64> {
-        self.inner.len().await
-    }
-    /// Reads up to `length` bytes at `offset`; fewer only at the end of the file.
-    #[deprecated(note = "use `fs::File::read_at`")]
-    pub async fn read_at(&self, offset: u64, length: u64) -> Result<Bytes> {
-        self.inner.read_at(offset, length).await
-    }
-    /// Streams the file from `offset` to its current end.
-    #[deprecated(note = "use `fs::File::reader`")]
-    pub async fn reader(&self, offset: u64) -> Result<Reader> {
-        self.inner.reader(offset).await
-    }
     /// Streams a range that the caller knows to be inside the file, for example from its attributes. No
     /// master is asked for the length.
     #[deprecated(note = "use `fs::File::reader_within`")]
     pub fn reader_within(&self, range: std::ops::Range<u64>) -> Reader {
         self.inner.reader_within(range)
-    }
-    /// Writes at `offset`. The file grows as needed; gaps read as zeros.
-    #[deprecated(note = "use `fs::File::write_at`")]
-    pub async fn write_at(&self, offset: u64, data: Bytes) -> Result<()> {
-        self.inner.write_at(offset, data).await
-    }
-    /// Syncs the data that was written through this file with [`crate::Durability::Replicated`], and reports
-    /// the file's length to the masters.
-    #[deprecated(note = "use `fs::File::flush`")]
-    pub async fn flush(&self) -> Result<()> {
-        self.inner.flush().await
     }
     /// A stream that writes from `offset` on.
     #[deprecated(note = "use `fs::File::writer`")]
@@ -105,35 +74,6 @@ impl File {
     pub async fn settle_attributes(&self) -> Result<()> {
         self.inner.report_length().await.map(drop)
     }
-    /// Like [`File::settle_attributes`], but returns the new attributes. `None` if there was nothing to report, or the
-    /// masters are of an older release.
-    #[deprecated(note = "use `fs::File::report_length`")]
-    pub async fn report_length(&self) -> Result<Option<Attributes>> {
-        self.inner.report_length().await
-    }
-    /// Shortens the file, or lengthens it with zeros, and returns its attributes.
-    #[deprecated(note = "use `fs::File::truncate`")]
-    pub async fn truncate(&self, length: u64) -> Result<Attributes> {
-        self.inner.truncate(length).await
-    }
-    /// Fetches the file's attributes. Also caches its length and first chunk locations for later reads.
-    #[deprecated(note = "use `fs::File::attributes`")]
-    pub async fn attributes(&self) -> Result<Attributes> {
-        self.inner.attributes().await
-    }
-    /// Stores the whole content of an empty file with one entry in the masters' log; a first [`File::write_at`]
-    /// needs about four. Afterwards the data is on the disks of all replicas.
-    #[deprecated(note = "use `fs::File::try_write_whole`")]
-    pub async fn write_whole(&self, content: Bytes) -> Result<Option<Attributes>> {
-        self.inner.write_whole(content).await
-    }
-    /// Appends one record whole and exactly once, at an offset that the system chooses (GFS §3.3). Returns
-    /// this offset. The record may be at most a quarter of a chunk long. Several clients may append at the
-    /// same time. Don't mix appends with writes at offsets in one file.
-    #[deprecated(note = "use `fs::File::append_padded`")]
-    pub async fn append(&self, record: Bytes) -> Result<u64> {
-        self.inner.append(record).await
-    }
     /// Maximum number of bytes for [`File::append_unpadded`]: a quarter of a chunk, at most 1 MiB.
     #[deprecated(note = "use `fs::File::append_bytes_max`")]
     pub fn appended_bytes_max(&self) -> usize {
@@ -146,54 +86,68 @@ impl File {
     pub async fn append_unpadded(&self, data: Bytes) -> Result<u64> {
         self.inner.try_append(&mut Appending::new(data)).await
     }
-    /// Appends data as [`File::append_unpadded`] does. After an error, the call can be repeated.
-    #[deprecated(note = "use `fs::File::append_repeatable`")]
-    pub async fn try_append(&self, append: &mut Appending) -> Result<u64> {
-        self.inner.try_append(append).await
-    }
     /// Reads the records from `position` on. Pass 0, or [`Record::next`](crate::record::Record::next) of the last record that was read.
     #[deprecated(note = "use `Log::read_from`")]
     pub fn record_reader(&self, position: u64) -> RecordReader {
         self.inner.record_reader(position)
-    }
-    /// Appends a payload as a record with a new id; returns the id and the position in the file.
-    #[deprecated(note = "use `Log::append`")]
-    pub async fn append_record(&self, payload: &[u8]) -> Result<(RecordId, u64)> {
-        self.inner.append_record(payload).await
-    }
-    /// Appends a payload as a record with this id, and returns its position in the file. If the outcome is
-    /// unknown, append the record again with the same id: readers return only one copy.
-    #[deprecated(note = "use `Log::append_as`")]
-    pub async fn append_record_as(&self, id: RecordId, payload: &[u8]) -> Result<u64> {
-        self.inner.append_record_as(id, payload).await
     }
     /// Keeps this file readable and writable until the result is dropped, even if its last name is deleted.
     #[deprecated(note = "use `fs::File::hold`")]
     pub async fn hold(&self) -> Result<Held> {
         Ok(Held { hold: self.inner.hold().await?, file: self.clone() })
     }
-    /// Reads from one server's replica. The range must lie within one chunk and fit into one frame.
-    #[deprecated(note = "use `Admin::read_replica`")]
-    pub async fn read_from(&self, server: ServerId, offset: u64, length: u32) -> Result<Bytes> {
-        self.inner.read_from(server, offset, length).await
-    }
-    /// Reads from this server's replica of a chunk, at most as much as fits into one frame. The server reads
-    /// the data from its disk and verifies the checksums. This client verifies them again.
-    #[deprecated(note = "use `Admin::read_replica`")]
-    pub async fn read_replica(
-        &self,
-        chunk: &Chunk,
-        server: &Server,
-        offset: u32,
-        length: u32,
-    ) -> Result<ReplicaBytes> {
-        self.inner.core.read_replica(chunk, server, offset, length).await
-    }
-    /// Reads all live replicas of a chunk and compares them. Differences that disappear when the replicas are
-    /// read again are not reported: they come from a write in progress.
-    #[deprecated(note = "use `Admin::compare_replicas`")]
-    pub async fn compare_replicas(&self, index: ChunkIndex) -> Result<Comparison> {
-        self.inner.compare_replicas(index).await
+
+    forwarded! {
+        /// The chunks and the locations of their replicas, fresh from the master.
+        chunks() -> Vec<Chunk> => inner.chunks, deprecated "use `Admin::chunks`";
+        /// The exact current length of the file in bytes: the end of the acknowledged data.
+        len() -> u64 => inner.len, deprecated "use `fs::File::len`";
+        /// Reads up to `length` bytes at `offset`; fewer only at the end of the file.
+        read_at(offset: u64, length: u64) -> Bytes => inner.read_at, deprecated "use `fs::File::read_at`";
+        /// Streams the file from `offset` to its current end.
+        reader(offset: u64) -> Reader => inner.reader, deprecated "use `fs::File::reader`";
+        /// Writes at `offset`. The file grows as needed; gaps read as zeros.
+        write_at(offset: u64, data: Bytes) -> () => inner.write_at, deprecated "use `fs::File::write_at`";
+        /// Syncs the data that was written through this file with [`crate::Durability::Replicated`], and reports
+        /// the file's length to the masters.
+        flush() -> () => inner.flush, deprecated "use `fs::File::flush`";
+        /// Like [`File::settle_attributes`], but returns the new attributes. `None` if there was nothing to report, or the
+        /// masters are of an older release.
+        report_length() -> Option<Attributes>
+            => inner.report_length, deprecated "use `fs::File::report_length`";
+        /// Shortens the file, or lengthens it with zeros, and returns its attributes.
+        truncate(length: u64) -> Attributes => inner.truncate, deprecated "use `fs::File::truncate`";
+        /// Fetches the file's attributes. Also caches its length and first chunk locations for later reads.
+        attributes() -> Attributes => inner.attributes, deprecated "use `fs::File::attributes`";
+        /// Stores the whole content of an empty file with one entry in the masters' log; a first [`File::write_at`]
+        /// needs about four. Afterwards the data is on the disks of all replicas.
+        write_whole(content: Bytes) -> Option<Attributes>
+            => inner.write_whole, deprecated "use `fs::File::try_write_whole`";
+        /// Appends one record whole and exactly once, at an offset that the system chooses (GFS §3.3). Returns
+        /// this offset. The record may be at most a quarter of a chunk long. Several clients may append at the
+        /// same time. Don't mix appends with writes at offsets in one file.
+        append(record: Bytes) -> u64 => inner.append, deprecated "use `fs::File::append_padded`";
+        /// Appends data as [`File::append_unpadded`] does. After an error, the call can be repeated.
+        try_append(append: &mut Appending) -> u64
+            => inner.try_append, deprecated "use `fs::File::append_repeatable`";
+        /// Appends a payload as a record with a new id; returns the id and the position in the file.
+        append_record(payload: &[u8]) -> (RecordId, u64)
+            => inner.append_record, deprecated "use `Log::append`";
+        /// Appends a payload as a record with this id, and returns its position in the file. If the outcome is
+        /// unknown, append the record again with the same id: readers return only one copy.
+        append_record_as(id: RecordId, payload: &[u8]) -> u64
+            => inner.append_record_as, deprecated "use `Log::append_as`";
+        /// Reads from one server's replica. The range must lie within one chunk and fit into one frame.
+        read_from(server: ServerId, offset: u64, length: u32) -> Bytes
+            => inner.read_from, deprecated "use `Admin::read_replica`";
+        /// Reads from this server's replica of a chunk, at most as much as fits into one frame. The server reads
+        /// the data from its disk and verifies the checksums. This client verifies them again.
+        read_replica(chunk: &Chunk, server: &Server, offset: u32, length: u32) -> ReplicaBytes
+            => inner.core.read_replica, deprecated "use `Admin::read_replica`";
+        /// Reads all live replicas of a chunk and compares them. Differences that disappear when the replicas are
+        /// read again are not reported: they come from a write in progress.
+        compare_replicas(index: ChunkIndex) -> Comparison
+            => inner.compare_replicas, deprecated "use `Admin::compare_replicas`";
     }
 }
 
