@@ -38,16 +38,13 @@ impl Names {
         /// How many entries to fetch at a time. Useful if the caller will not need all entries. By default the
         /// master chooses.
         pub fn page_size(self, entries: u32) => self.page_size = entries;
+        /// Also fetches an extended attribute of each entry, unless its value is longer than 1 KiB. Up to four
+        /// attributes can be requested.
+        pub fn extended(self, name: impl Into<String>) => self.extended.push(name.into());
     }
     /// Another name for [`Names::page_size`].
     pub fn page(self, entries: u32) -> Self {
         self.page_size(entries)
-    }
-    /// Also fetches an extended attribute of each entry, unless its value is longer than 1 KiB. Up to four
-    /// attributes can be requested.
-    pub fn extended(mut self, name: impl Into<String>) -> Self {
-        self.extended.push(name.into());
-        self
     }
 
     pub(crate) fn first_after(&self) -> String {

@@ -233,15 +233,11 @@ impl New {
         (!other.is_file() && !other.is_directory()).then_some(new)
     }
 
-    /// Also makes the missing directories of the path. Directories that exist already are no error.
-    pub fn parents(mut self) -> Self {
-        self.parents = true;
-        self
-    }
-    /// Sets attributes in the same step.
-    pub fn changes(mut self, changes: Changes) -> Self {
-        self.changes = changes;
-        self
+    setters! {
+        /// Also makes the missing directories of the path. Directories that exist already are no error.
+        pub fn parents(self) => self.parents = true;
+        /// Sets attributes in the same step.
+        pub fn changes(self, changes: Changes) => self.changes = changes;
     }
 }
 

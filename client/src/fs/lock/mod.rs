@@ -38,16 +38,14 @@ pub struct TakeLock {
 }
 
 impl TakeLock {
-    /// Lets others have shared locks at the same time.
-    pub fn shared(mut self) -> Self {
-        self.mode = LockMode::Shared;
-        self
-    }
-    /// Gives up after this time; with zero, at once if the lock is in use. If not set, the call waits until the lock is free,
-    /// also through an outage of the cluster.
-    pub fn wait(mut self, time: Duration) -> Self {
-        self.wait = time;
-        self
+    setters! {
+        /// Lets others have shared locks at the same time.
+        pub fn shared(self) => self.mode = LockMode::Shared;
+        /// Gives up after this time; with zero, at once if the lock is in use. If not set, the call waits until the lock is free,
+        /// also through an outage of the cluster.
+        pub fn wait(self, time: Duration) => self.wait = time;
+        /// Makes the directories above the file if they are missing.
+        pub fn parents(self) => self.parents = true;
     }
     /// Locks only these bytes, which need not exist. That is a lock of `fcntl`: as on Linux, it does not meet the locks without a
     /// range, which are those of `flock`.
@@ -63,11 +61,6 @@ impl TakeLock {
             Bound::Unbounded => Span::END,
         };
         self.range = Some((start, end));
-        self
-    }
-    /// Makes the directories above the file if they are missing.
-    pub fn parents(mut self) -> Self {
-        self.parents = true;
         self
     }
 

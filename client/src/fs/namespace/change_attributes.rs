@@ -17,15 +17,12 @@ pub struct Change {
 }
 
 impl Change {
-    /// Fails with [`Changed`](crate::fs::ErrorKind::Changed) if the entry is not in this version any more.
-    pub fn if_unchanged(mut self, seen: impl Into<Version>) -> Self {
-        self.expected = Some(ExpectedEntry::Version(seen.into()));
-        self
-    }
-    /// Fails with [`Changed`](crate::fs::ErrorKind::Changed) if another entry than the one with this id is there.
-    pub fn if_id(mut self, id: EntryId) -> Self {
-        self.expected = Some(ExpectedEntry::Id(id));
-        self
+    setters! {
+        /// Fails with [`Changed`](crate::fs::ErrorKind::Changed) if the entry is not in this version any more.
+        pub fn if_unchanged(self, seen: impl Into<Version>) =>
+            self.expected = Some(ExpectedEntry::Version(seen.into()));
+        /// Fails with [`Changed`](crate::fs::ErrorKind::Changed) if another entry than the one with this id is there.
+        pub fn if_id(self, id: EntryId) => self.expected = Some(ExpectedEntry::Id(id));
     }
 
     async fn run(self) -> Result<Attributes> {

@@ -23,15 +23,11 @@ pub struct Create {
 }
 
 impl Create {
-    /// Replaces a file that exists already. The new file inherits its attributes; the old one goes to the trash.
-    pub fn replace(mut self) -> Self {
-        self.replaces = true;
-        self
-    }
-    /// Also makes the missing directories of the path.
-    pub fn parents(mut self) -> Self {
-        self.parents = true;
-        self
+    setters! {
+        /// Replaces a file that exists already. The new file inherits its attributes; the old one goes to the trash.
+        pub fn replace(self) => self.replaces = true;
+        /// Also makes the missing directories of the path.
+        pub fn parents(self) => self.parents = true;
     }
     attribute_options!();
 

@@ -21,15 +21,11 @@ pub struct SetExtended {
 }
 
 impl SetExtended {
-    /// Fails with [`ErrorKind::AlreadyExists`](crate::fs::ErrorKind::AlreadyExists) if the entry has an attribute with this name.
-    pub fn only_new(mut self) -> Self {
-        self.replace = Replace::Never;
-        self
-    }
-    /// Fails with [`ErrorKind::NotFound`](crate::fs::ErrorKind::NotFound) if the entry has no attribute with this name.
-    pub fn only_existing(mut self) -> Self {
-        self.replace = Replace::Always;
-        self
+    setters! {
+        /// Fails with [`ErrorKind::AlreadyExists`](crate::fs::ErrorKind::AlreadyExists) if the entry has an attribute with this name.
+        pub fn only_new(self) => self.replace = Replace::Never;
+        /// Fails with [`ErrorKind::NotFound`](crate::fs::ErrorKind::NotFound) if the entry has no attribute with this name.
+        pub fn only_existing(self) => self.replace = Replace::Always;
     }
 
     async fn run(self) -> Result<Attributes> {

@@ -154,26 +154,20 @@ pub struct Retain {
 }
 
 impl Retain {
-    /// Changes this version instead of the current one.
-    pub fn version(mut self, version: impl Into<Option<VersionId>>) -> Self {
-        self.request.version = version.into().map(Into::into);
-        self
-    }
     /// Sets the retention, or ends it with `None`.
     pub fn retention(mut self, retention: impl Into<Option<Retention>>) -> Self {
         self.request.retention = retention.into().map(Retention::to_message);
         self.request.ends_retention = self.request.retention.is_none();
         self
     }
-    /// Begins or ends the legal hold.
-    pub fn legal_hold(mut self, is_on: bool) -> Self {
-        self.request.legal_hold = Some(is_on);
-        self
-    }
-    /// Allows to shorten or end a governance retention, or to change its mode. Only for administrators and gateways.
-    pub fn bypass_governance(mut self) -> Self {
-        self.request.bypasses_governance = true;
-        self
+    setters! {
+        /// Begins or ends the legal hold.
+        pub fn legal_hold(self, is_on: bool) => self.request.legal_hold = Some(is_on);
+        /// Allows to shorten or end a governance retention, or to change its mode. Only for administrators and gateways.
+        pub fn bypass_governance(self) => self.request.bypasses_governance = true;
+        /// Changes this version instead of the current one.
+        pub fn version(self, version: impl Into<Option<VersionId>>) =>
+            self.request.version = version.into().map(Into::into);
     }
     async fn run(self) -> Result<Attributes> {
         let request = &self.request;

@@ -63,16 +63,11 @@ pub struct Share {
 }
 
 impl Share {
-    /// Fails with [`NotFound`](crate::fs::ErrorKind::NotFound) if the path leads to another file than this one.
-    pub fn id(mut self, file: EntryId) -> Self {
-        self.expected = Some(file);
-        self
-    }
-
-    /// For gateways: the link works only while this S3 key exists, and no policy of its bucket has a `Deny`.
-    pub fn for_key(mut self, id: impl Into<String>) -> Self {
-        self.key = id.into();
-        self
+    setters! {
+        /// Fails with [`NotFound`](crate::fs::ErrorKind::NotFound) if the path leads to another file than this one.
+        pub fn id(self, file: EntryId) => self.expected = Some(file);
+        /// For gateways: the link works only while this S3 key exists, and no policy of its bucket has a `Deny`.
+        pub fn for_key(self, id: impl Into<String>) => self.key = id.into();
     }
 
     async fn run(self) -> Result<NewShareLink> {

@@ -115,16 +115,12 @@ impl<S> fmt::Debug for Upload<'_, S> {
 
 impl<'a, S: AsyncRead + Unpin + Send + 'a> Upload<'a, S> {
     store_options!();
-    /// Ranges of zeros in the file, in order. They are not sent, and the source must leave them out. Holes of less than
-    /// 1 MiB save little.
-    pub fn holes(mut self, holes: Vec<Range<u64>>) -> Self {
-        self.holes = holes;
-        self
-    }
-    /// Calls a function with the number of bytes that have been read so far.
-    pub fn progress(mut self, report: impl FnMut(u64) + Send + 'a) -> Self {
-        self.progress = Box::new(report);
-        self
+    setters! {
+        /// Ranges of zeros in the file, in order. They are not sent, and the source must leave them out. Holes of less than
+        /// 1 MiB save little.
+        pub fn holes(self, holes: Vec<Range<u64>>) => self.holes = holes;
+        /// Calls a function with the number of bytes that have been read so far.
+        pub fn progress(self, report: impl FnMut(u64) + Send + 'a) => self.progress = Box::new(report);
     }
 }
 
