@@ -188,17 +188,8 @@ impl ReadRetries {
 
 /// Tries one replica after another until one answers, and locates the chunk again after each round. A replica
 /// that has fewer bytes than are known to be acknowledged is outdated and not used.
-pub(crate) async fn read_piece(
-    core: &Core,
-    file: &FileState,
-    piece: Piece,
-    known: AcknowledgedBytes,
-) -> Result<PieceReply> {
-    read_piece_with(core, file, piece, known, Patience::Usual).await
-}
-
 #[gfs_transport::boxed]
-pub(crate) async fn read_piece_with(
+pub(crate) async fn read_piece(
     core: &Core,
     file: &FileState,
     piece: Piece,

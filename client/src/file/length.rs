@@ -7,7 +7,7 @@ use gfs_types::size::ByteOffset;
 use gfs_types::{Error, Result, pb};
 
 use crate::chunk::leases::{CUTS_MAX, LocatedChunks};
-use crate::chunk::read_failover::{AcknowledgedBytes, Piece, PieceReply, read_piece};
+use crate::chunk::read_failover::{AcknowledgedBytes, Patience, Piece, PieceReply, read_piece};
 use crate::file::open_file::OpenFile;
 use crate::state::core::Core;
 use crate::state::file_state::{FileEnd, FileState, WrittenChunk};
@@ -154,7 +154,8 @@ async fn end_of_data_in_chunk(
 ) -> Result<Option<u64>> {
     let nothing = Piece { index, within: 0, length: 0 };
     let known = AcknowledgedBytes::from_end(core, seen, index);
-    let PieceReply { committed_length, handle, .. } = read_piece(core, file, nothing, known).await?;
+    let PieceReply { committed_length, handle, .. } =
+        read_piece(core, file, nothing, known, Patience::Usual).await?;
     if committed_length == 0 {
         return Ok(None);
     }

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::chunk::leases::CUTS_MAX;
-use crate::chunk::read_failover::{AcknowledgedBytes, Patience, Piece, read_piece_with};
+use crate::chunk::read_failover::{AcknowledgedBytes, Patience, Piece, read_piece};
 use crate::file::open_file::OpenFile;
 use crate::state::core::Core;
 use crate::state::file_state::FileState;
@@ -150,7 +150,7 @@ pub(crate) async fn read_full_piece(
     let in_chunk = u32::try_from(end.length.saturating_sub(start)).unwrap_or(u32::MAX);
     let bytes = if ends_here { in_chunk.min(piece.within + piece.length) } else { 0 };
     let known = AcknowledgedBytes { bytes, handle: end.handle };
-    let bytes = read_piece_with(core, file, piece, known, patience).await?.bytes;
+    let bytes = read_piece(core, file, piece, known, patience).await?.bytes;
     if bytes.len() == piece.length as usize {
         return Ok(bytes);
     }

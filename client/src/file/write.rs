@@ -53,7 +53,7 @@ impl OpenFile {
             self.locate_offset(end - 1)?;
             let mut writer = self.writer(offset);
             writer.write(&data).await?;
-            return writer.finish_without_length_report().await.map(drop);
+            return writer.flush_data().await;
         }
         self.commit_write(index, self.new_write(Payload::new(within, data)).await?).await
     }
@@ -471,13 +471,6 @@ impl Writer {
     /// As [`Writer::write`].
     pub async fn finish(mut self) -> Result<u64> {
         self.flush().await?;
-        Ok(self.position)
-    }
-
-    /// Like [`Writer::finish`], but does not report the length to the masters. The caller reports it, or the
-    /// masters learn it when the file gets its name.
-    pub(crate) async fn finish_without_length_report(mut self) -> Result<u64> {
-        self.flush_data().await?;
         Ok(self.position)
     }
 }

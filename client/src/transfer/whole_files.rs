@@ -348,7 +348,8 @@ async fn write_source(
                 writer.write(&[0]).await?;
             }
             // The masters learn the length when the file gets its name.
-            return Ok(writer.finish_without_length_report().await?);
+            writer.flush_data().await?;
+            return Ok(writer.position());
         }
         ends_with_hole = false;
         progress(writer.position());

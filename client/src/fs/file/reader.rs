@@ -84,7 +84,7 @@ impl Reader {
     }
 }
 
-fn start_of(bound: Bound<u64>) -> u64 {
+pub(in crate::fs) fn start_of(bound: Bound<u64>) -> u64 {
     match bound {
         Bound::Included(start) => start,
         Bound::Excluded(before) => before.saturating_add(1),

@@ -1,6 +1,6 @@
 //! Locks that hold between all clients and mounts.
 //!
-//! May use: `error`, `namespace`.
+//! May use: `error`, `file`, `namespace`.
 
 mod host;
 
@@ -16,6 +16,7 @@ use gfs_types::time::Moment;
 pub use host::{HostGrant, HostLocks, HostRecall, LockAnswer};
 
 use crate::connect::open_and_close::with_own_session;
+use crate::fs::file::reader::start_of;
 use crate::fs::{At, Cause, EntryId, Error, ErrorKind, Gfs, Result, impl_into_future, run_change, run_read};
 use crate::namespace::locks::lock_request;
 use crate::state::core::Core;
@@ -50,11 +51,7 @@ impl TakeLock {
     /// Locks only these bytes, which need not exist. That is a lock of `fcntl`: as on Linux, it does not meet the locks without a
     /// range, which are those of `flock`.
     pub fn range(mut self, bytes: impl RangeBounds<u64>) -> Self {
-        let start = match bytes.start_bound() {
-            Bound::Included(start) => *start,
-            Bound::Excluded(start) => start.saturating_add(1),
-            Bound::Unbounded => 0,
-        };
+        let start = start_of(bytes.start_bound().cloned());
         let end = match bytes.end_bound() {
             Bound::Included(last) => last.saturating_add(1),
             Bound::Excluded(end) => *end,

@@ -9,7 +9,9 @@ use gfs_types::size::{BLOCK_BYTES, PAYLOAD_BYTES_MAX};
 use parking_lot::Mutex;
 
 use super::bookmark::{CreationOrder, FileProgress};
-use crate::chunk::read_failover::{AcknowledgedBytes, Piece, PieceReply, read_piece, wait_for_piece};
+use crate::chunk::read_failover::{
+    AcknowledgedBytes, Patience, Piece, PieceReply, read_piece, wait_for_piece,
+};
 use crate::file::open_file::OpenFile;
 use crate::file::read::Reader;
 use crate::record::{HEAD_BYTES, Record, RecordId, Scanner, parse_record_id};
@@ -215,7 +217,7 @@ impl LogFileReader {
 
     async fn read_piece(&self, piece: Piece) -> Result<PieceReply, Cause> {
         let known = AcknowledgedBytes::from_end(&self.file.core, self.file.state.known_end(), piece.index);
-        read_piece(&self.file.core, &self.file.state, piece, known).await
+        read_piece(&self.file.core, &self.file.state, piece, known, Patience::Usual).await
     }
 
     /// Records the end of a chunk's data as the file's known end, and returns that offset; 0 if the chunk is empty.
