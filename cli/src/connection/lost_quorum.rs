@@ -6,6 +6,7 @@ use std::time::Duration;
 use gfs_proto::leader::Master;
 use gfs_proto::net::{self, Net};
 use gfs_proto::pb::{FindingChange, FindingChangesRequest};
+use gfs_proto::time::to_millis;
 
 use super::quorum_advice::{TIMEOUT, ask_each_for_leader, lost_quorum_advice, nets_of, voters_in};
 use crate::config::CommandSettings;
@@ -58,7 +59,7 @@ impl LostQuorum {
 
     /// The history of health checks from the first master that gives it, and that master's address.
     pub(crate) async fn fetch_changes(&self, age: Duration) -> Option<(&str, Vec<FindingChange>)> {
-        let request = FindingChangesRequest { age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX) };
+        let request = FindingChangesRequest { age_ms: to_millis(age) };
         for address in &self.answering {
             for channel in self.nets.iter().filter_map(|net| net::channel(net.clone(), address, TIMEOUT).ok())
             {

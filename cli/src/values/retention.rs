@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use gfs_client::fs::{Attributes, DefaultRetention, ObjectLock, Retention, RetentionMode};
+use gfs_proto::time::to_millis;
 
 use crate::values::date::{TimeArgument, parse_date, show_date, to_unix_ms};
 use crate::values::units::{parse_unambiguous_duration, show_duration};
@@ -79,11 +80,10 @@ pub(crate) fn retention_as_json(retention: Retention) -> gfs_output::Retention {
 }
 
 pub(crate) fn lock_as_json(lock: ObjectLock) -> gfs_output::Lock {
-    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     gfs_output::Lock {
         mode: lock.default.map(|default| default.mode.to_string()),
-        retention_ms: lock.default.map(|default| ms(default.period)),
-        longest_retention_ms: lock.longest.map(ms),
+        retention_ms: lock.default.map(|default| to_millis(default.period)),
+        longest_retention_ms: lock.longest.map(to_millis),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use gfs_client::fs::{Attributes, Changes, Code, Coding, Gfs, Usage};
+use gfs_proto::time::to_millis;
 
 use crate::exit::usage_error;
 use crate::output::json::json_structs;
@@ -56,7 +57,7 @@ pub(super) async fn notes_after(fs: &Gfs, entry: &Attributes, settings: &[Settin
 json_structs! {
     pub(super) struct CodingJson from (entry: &Attributes, coding: Coding) {
         code: Option<Code> = coding.code,
-        after_ms: u64 = u64::try_from(coding.after.as_millis()).unwrap_or(u64::MAX),
+        after_ms: u64 = to_millis(coding.after),
         racks: Option<u32> = coding.racks,
         inherited: bool = entry.coding.is_none(),
     }

@@ -5,6 +5,7 @@ use futures::StreamExt;
 use gfs_client::fs::{At, Attributes, Changes, EntryId, Gfs, Usage, Versioning};
 use gfs_output::Quota;
 use gfs_proto::text::{escape_controls, shell_quote, show_bytes};
+use gfs_proto::time::to_millis;
 
 use crate::args::Set;
 use crate::cmd::attributes::recursive_change::change;
@@ -184,7 +185,7 @@ json_structs! {
     from (path: &'a str, entry: &Attributes, usage: &Usage, bucket: &'a bucket::Report) {
         path: &'a str = path,
         replication: Option<u32> = entry.replication,
-        trash_ms: Option<u64> = entry.trash.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+        trash_ms: Option<u64> = entry.trash.map(to_millis),
         coding: Option<coding::CodingJson> = usage.coding.map(|rule| coding::CodingJson::new(entry, rule)),
         #[serde(flatten)]
         quota: Quota = Quota { max_bytes: usage.bytes_max, bytes: usage.bytes },

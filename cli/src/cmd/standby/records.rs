@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use gfs_client::fs::{Attributes, DefaultRetention, ObjectLock, RetentionMode, Versioning};
+use gfs_proto::time::to_millis;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -116,12 +117,11 @@ pub(super) struct Lock {
 
 impl VersionedDirectory {
     pub(super) fn of(below: String, directory: &Attributes) -> Self {
-        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let lock = directory.object_lock.map(|ObjectLock { default, longest, .. }| Lock {
-            default_ms: default.map(|default| ms(default.period)),
+            default_ms: default.map(|default| to_millis(default.period)),
             is_compliance: default.is_some_and(|default| default.mode == RetentionMode::Compliance),
             is_in_years: default.is_some_and(|default| default.is_in_years),
-            longest_ms: longest.map(ms),
+            longest_ms: longest.map(to_millis),
         });
         Self { below, is_suspended: directory.versioning == Versioning::Suspended, lock }
     }

@@ -7,6 +7,7 @@ use gfs_client::fs::{Durability, Gfs};
 use gfs_proto::standby::Freshness;
 use gfs_proto::text::{count_of, escape_controls, show_bytes};
 use gfs_proto::time::UnixMs;
+use gfs_proto::time::to_millis;
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
@@ -297,12 +298,7 @@ impl Copier<'_> {
         let age_max: Duration =
             self.args.max_age.unwrap_or(self.args.every.saturating_mul(INTERVALS_UNTIL_OVERDUE));
         let taken = UnixMs::from_raw(last.and_then(CompleteCopy::taken_ms).unwrap_or(0));
-        Store(standby)
-            .set_freshness(Some(Freshness {
-                taken,
-                age_max_ms: u64::try_from(age_max.as_millis()).unwrap_or(u64::MAX),
-            }))
-            .await
+        Store(standby).set_freshness(Some(Freshness { taken, age_max_ms: to_millis(age_max) })).await
     }
 
     /// Makes the snapshots between two equal readings of the users, keys and bucket settings, so that all belong together.

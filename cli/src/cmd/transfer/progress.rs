@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use gfs_proto::text::{escape_controls, show_bytes};
+use gfs_proto::time::to_millis;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -222,7 +223,7 @@ impl Progress {
         let outcome = self.outcome();
         let State { totals, longest_stall, .. } = &mut *self.state.lock();
         totals.seconds = self.started.elapsed().as_secs_f64();
-        totals.longest_stall_ms = u64::try_from(longest_stall.as_millis()).unwrap_or(u64::MAX);
+        totals.longest_stall_ms = to_millis(*longest_stall);
         print_unsorted(session.json, totals, String::new)?;
         outcome?;
         if !session.json && !args.quiet && std::io::stderr().is_terminal() {

@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime};
 
 use gfs_proto::process::{LogFilter, ProcessControl, set_process_control};
+use gfs_proto::time::to_millis;
 use gfs_proto::{Error, Result, pb};
 use parking_lot::Mutex;
 use tracing_subscriber::{EnvFilter, Registry, reload};
@@ -79,15 +80,14 @@ impl ProcessControl for Control {
     }
 
     fn report(&self, with_details: bool) -> pb::ProcessReport {
-        let to_ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let mut report = pb::ProcessReport::default();
         report.release = crate::args::version().to_owned();
-        report.uptime_ms = to_ms(self.started.elapsed());
-        report.clock_ms = to_ms(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
+        report.uptime_ms = to_millis(self.started.elapsed());
+        report.clock_ms = to_millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
         report.usual_filter.clone_from(&self.filter.usual);
         if let Some(addition) = &*self.filter.added.lock() {
             report.added_filter = addition.filter.as_str().to_owned();
-            report.added_for_ms = to_ms(addition.until.saturating_duration_since(Instant::now()));
+            report.added_for_ms = to_millis(addition.until.saturating_duration_since(Instant::now()));
         }
         if with_details {
             (report.settings, report.log_lines) = (self.settings.clone(), recent_lines());
