@@ -100,6 +100,17 @@ macro_rules! failed_with {
 }
 pub(crate) use failed_with;
 
+/// Converts an SDK error. If it has the cause of a row `Cause => advice`, that advice replaces the usual one.
+macro_rules! advise {
+    ($error:ident, $($($cause:ident)|+ => $step:expr),+ $(,)?) => {
+        match $error {
+            $(_ if $crate::exit::failed_with!($error, $($cause)|+) => $crate::exit::with_advice($error, $step),)+
+            _ => anyhow::Error::from($error),
+        }
+    };
+}
+pub(crate) use advise;
+
 pub(crate) trait IfFound<T> {
     /// Turns the error "not found" into `None`.
     fn if_found(self) -> Result<Option<T>, fs::Error>;

@@ -17,7 +17,7 @@ use crate::cmd::access::{access_file, login, who_can_read};
 use crate::config::CommandSettings;
 use crate::connection::master_certificate;
 use crate::connection::session::{Session, run_connected};
-use crate::exit::{self, failed_with, usage_error};
+use crate::exit::{self, usage_error};
 use crate::output::json::{json_structs, to_millis};
 use crate::output::print_value;
 use crate::output::results::AccessResult;
@@ -221,10 +221,8 @@ async fn prepare_with_proof(session: &Session, data: &Path, servers: &[ServerId]
         .with_context(|| format!("can't write in {}: run this as the user of the master", data.display()))?;
     let prepared = session.fs.admin().prepare_access(&proof, servers).await;
     std::fs::remove_file(&path).with_context(|| path.display().to_string())?;
-    prepared.map_err(|error| match failed_with!(error, Denied) {
-        true => exit::with_advice(error, "--data must be the directory of a running master of this cluster"),
-        false => error.into(),
-    })
+    let step = "--data must be the directory of a running master of this cluster";
+    prepared.map_err(|error| exit::advise!(error, Denied => step))
 }
 
 async fn print_status(session: &Session, _: &Plain) -> Result<()> {

@@ -11,7 +11,7 @@ use gfs_proto::text::escape_controls;
 use crate::args::{self, Invite, InvitedRole, Plain, TopSettings, UserAdd, UserName, UserRenew};
 use crate::cmd::access::readable::{describe_readable, describe_shared_uid};
 use crate::connection::session::{Session, run_connected};
-use crate::exit::{self, failed_with, usage_error};
+use crate::exit::{self, usage_error};
 use crate::files::remote_path::normalize_path;
 use crate::output::json::json_structs;
 use crate::output::results::AccessResult;
@@ -34,10 +34,8 @@ pub(crate) async fn add_user(fs: &Gfs, args: &UserAdd) -> Result<(User, Token)> 
     let user = describe_user(args, old)?;
     let admin = fs.admin();
     let added = if args.replace { admin.replace_user(&user).await } else { admin.add_user(&user).await };
-    let token = added.map_err(|error| match failed_with!(error, AlreadyExists) {
-        true => exit::with_advice(error, "--replace gives this user a new token, and revokes the old one"),
-        false => error.into(),
-    })?;
+    let step = "--replace gives this user a new token, and revokes the old one";
+    let token = added.map_err(|error| exit::advise!(error, AlreadyExists => step))?;
     Ok((user, token))
 }
 
@@ -220,10 +218,7 @@ pub(crate) async fn remove_user(fs: &Gfs, args: &UserName) -> Result<()> {
 }
 
 pub(super) fn explain_missing_user(error: Error) -> anyhow::Error {
-    match failed_with!(error, NotFound) {
-        true => exit::with_advice(error, "`gfs user list` shows the users"),
-        false => error.into(),
-    }
+    exit::advise!(error, NotFound => "`gfs user list` shows the users")
 }
 
 async fn remove(session: &Session, args: &UserName) -> Result<()> {

@@ -17,7 +17,7 @@ use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::df;
 use crate::cmd::cluster::disks::show;
 use crate::connection::session::{Session, run_connected};
-use crate::exit::{self, failed_with, usage_error};
+use crate::exit::{self, usage_error};
 use crate::output::json::{json_structs, to_millis};
 use crate::output::results::ClusterResult;
 use crate::output::{ProgressLine, print_line};
@@ -50,10 +50,7 @@ async fn revoke(session: &Session, args: &ServerRevoke) -> Result<()> {
 }
 
 fn explain_unknown_server(error: Error) -> anyhow::Error {
-    match failed_with!(error, NotFound) {
-        true => exit::with_advice(error, "`gfs server list` shows the chunkservers"),
-        false => error.into(),
-    }
+    exit::advise!(error, NotFound => "`gfs server list` shows the chunkservers")
 }
 
 async fn list(session: &Session, _: &ServerList) -> Result<()> {

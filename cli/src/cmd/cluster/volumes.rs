@@ -8,7 +8,7 @@ use gfs_client::fs::{Admin, Cause, ClusterOverview, Color, Error, Finding, Light
 use gfs_proto::pb::VolumeOverview;
 use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
 
-use crate::exit::{self, failed_with};
+use crate::exit;
 use crate::files::remote_path::normalize_path;
 
 const LIST_VOLUMES: &str = "`gfs volume list` shows the volumes";
@@ -18,7 +18,7 @@ pub(crate) fn unknown_volume_error(path: &str) -> anyhow::Error {
 }
 
 pub(crate) fn explain_unknown_volume(error: Error) -> anyhow::Error {
-    if failed_with!(error, NotFound) { exit::with_advice(error, LIST_VOLUMES) } else { error.into() }
+    exit::advise!(error, NotFound => LIST_VOLUMES)
 }
 
 /// The calls for the group that `--volume` names.

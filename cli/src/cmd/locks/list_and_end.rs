@@ -10,7 +10,7 @@ use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
 
 use crate::args::Locks;
 use crate::connection::session::Session;
-use crate::exit::{failed_with, print_to_stderr, with_advice};
+use crate::exit::{advise, print_to_stderr};
 use crate::files::remote_path::{join_path, normalize_path};
 use crate::output::json::{json_structs, unless_empty};
 use crate::output::results::FileResult;
@@ -37,14 +37,11 @@ pub(crate) async fn run(session: &Session, args: &Locks) -> Result<()> {
 }
 
 pub(crate) async fn end_holder(fs: &Gfs, holder: ClientId) -> Result<()> {
-    fs.admin().end_lock_holder(holder.raw()).await.map_err(|error| match error {
-        _ if failed_with!(error, NotFound) => {
-            with_advice(error, "`gfs locks` shows the sessions that hold locks")
-        }
-        _ if failed_with!(error, Denied) => {
-            with_advice(error, "stop the program that holds the lock, or ask an administrator")
-        }
-        _ => error.into(),
+    fs.admin().end_lock_holder(holder.raw()).await.map_err(|error| {
+        advise!(error,
+            NotFound => "`gfs locks` shows the sessions that hold locks",
+            Denied => "stop the program that holds the lock, or ask an administrator",
+        )
     })
 }
 

@@ -67,11 +67,8 @@ async fn create_link(fs: &Gfs, args: &Ln, source: &str, target: &str) -> Result<
 }
 
 fn explain_refusal(error: Error) -> anyhow::Error {
-    if failed_with!(error, IsADirectory | HoldsVolume) {
-        exit::with_advice(error, "a directory can't have hard links; -s makes a symbolic link to it")
-    } else if failed_with!(error, CrossesVolumes) {
-        exit::with_advice(error, "-s makes a symbolic link, which may lead to another volume")
-    } else {
-        error.into()
-    }
+    exit::advise!(error,
+        IsADirectory | HoldsVolume => "a directory can't have hard links; -s makes a symbolic link to it",
+        CrossesVolumes => "-s makes a symbolic link, which may lead to another volume",
+    )
 }

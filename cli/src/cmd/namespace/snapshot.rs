@@ -5,7 +5,7 @@ use gfs_client::fs::{Cause, Error, Gfs, Versioning};
 
 use crate::args::Snapshot;
 use crate::connection::session::Session;
-use crate::exit::{self, failed_with, print_to_stderr};
+use crate::exit::{self, print_to_stderr};
 use crate::files::patterns::{PathUse, expand_to_one_path};
 use crate::files::remote_path::normalize_path;
 use crate::output::ProgressLine;
@@ -40,12 +40,6 @@ async fn has_versions_or_lock(fs: &Gfs, path: &str) -> Result<bool, Error> {
 
 /// Replaces the usual advice, because `gfs snapshot` has no `--force`, and keeps the original.
 fn explain_refusal(error: Error) -> anyhow::Error {
-    if failed_with!(error, CrossesVolumes) {
-        return exit::with_advice(
-            error,
-            "choose a path in the same volume, or copy with `gfs get -a` and `gfs put -a`",
-        );
-    }
     // The masters refuse this in the words of a move.
     if let Some(Cause::BadRename { source_path, target_path, reason }) = error.cause() {
         let what = format!("can't copy {source_path} to {target_path}: {reason}");
@@ -55,10 +49,10 @@ fn explain_refusal(error: Error) -> anyhow::Error {
             "choose a path outside the source",
         );
     }
-    if !failed_with!(error, AlreadyExists) {
-        return error.into();
-    }
-    exit::with_advice(error, "choose a new path, or move the existing one away with `gfs mv`")
+    exit::advise!(error,
+        CrossesVolumes => "choose a path in the same volume, or copy with `gfs get -a` and `gfs put -a`",
+        AlreadyExists => "choose a new path, or move the existing one away with `gfs mv`",
+    )
 }
 
 #[cfg(test)]

@@ -90,12 +90,11 @@ async fn wait_until_gone(admin: &Admin, volume: &Volume) -> Result<()> {
 pub(super) async fn attach(session: &Session, args: &VolumeAttach) -> Result<()> {
     let (admin, path) = (session.fs.admin(), normalize_path(&args.path));
     let masters = if args.at.is_empty() { Vec::new() } else { address::parse_list("--at", &args.at)? };
-    admin.attach_volume(&path, &masters).await.map_err(|error| match error {
-        _ if failed_with!(error, NotADirectory) => {
-            exit::with_advice(error, "the volume needs this path: move the existing entry with `gfs mv`")
-        }
-        _ => error.into(),
-    })?;
+    let step = "the volume needs this path: move the existing entry with `gfs mv`";
+    admin
+        .attach_volume(&path, &masters)
+        .await
+        .map_err(|error| exit::advise!(error, NotADirectory => step))?;
     let volume = admin.volumes().await?.into_iter().find(|volume| volume.path == path);
     let value = ClusterResult::VolumeAttached {
         path: &path,
