@@ -33,6 +33,7 @@ use crate::connection::session::{Session, run_connected};
 use crate::exit::{print_to_stderr, usage_error};
 use crate::files::local_temp_file::TemporaryFile;
 use crate::files::remote_path::normalize_path;
+use crate::output::json::json_structs;
 use crate::output::print_line;
 use crate::output::results::AccessResult;
 use crate::values::local_path;
@@ -141,7 +142,7 @@ async fn apply_connected(session: &Session, args: &AccessApply, file: &AccessFil
         }
         plan.notes.append(&mut readable);
     }
-    let changes = plan.changes.iter().map(change_as_json).collect();
+    let changes = plan.changes.iter().map(ChangeJson::new).collect();
     session.print(&ApplyJson { dry_run: args.dry_run, changes, notes: &plan.notes }, || {
         let count = count_of(plan.changes.len() as u64, "change");
         let summary = match (plan.changes.is_empty(), args.dry_run) {
@@ -160,14 +161,11 @@ pub(crate) fn describe_change(Change { action, subject, settings }: &Change) -> 
     escape_controls(&format!("{} {subject}{colon}{}", action.name(), settings.join(", ")))
 }
 
-#[derive(Serialize)]
-struct ChangeJson<'a> {
-    action: &'static str,
-    kind: &'static str,
-    name: Option<&'a str>,
-    settings: &'a [&'a str],
-}
-
-fn change_as_json(Change { action, subject, settings }: &Change) -> ChangeJson<'_> {
-    ChangeJson { action: action.name(), kind: subject.kind(), name: subject.name(), settings }
+json_structs! {
+    struct ChangeJson<'a> from (change: &'a Change) {
+        action: &'static str = change.action.name(),
+        kind: &'static str = change.subject.kind(),
+        name: Option<&'a str> = change.subject.name(),
+        settings: &'a [&'a str] = &change.settings,
+    }
 }

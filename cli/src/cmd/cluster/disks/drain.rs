@@ -15,6 +15,7 @@ use super::{POLL_PERIOD, PRINT_PERIOD};
 use crate::args::{DiskDrain, DiskUndrain, NamedDisk};
 use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice};
+use crate::output::json::json_structs;
 use crate::output::results::ClusterResult;
 
 /// The heartbeat that shows a new drain may take this long.
@@ -106,13 +107,14 @@ fn check_goes_on(name: &str, disk: Option<&Disk>, must_show_drain: bool) -> Resu
     Err(error_with_advice(exit::OTHER, format!("{name} is not drained: {what}"), step))
 }
 
-#[derive(Serialize)]
-struct DrainJson<'a> {
-    server: u64,
-    directory: &'a str,
-    draining: bool,
-    #[serde(flatten)]
-    progress: &'a Progress,
+json_structs! {
+    struct DrainJson<'a> from (server: ServerId, directory: &'a str, progress: &'a Progress) {
+        server: u64 = server.raw(),
+        directory: &'a str = directory,
+        draining: bool = true,
+        #[serde(flatten)]
+        progress: &'a Progress = progress,
+    }
 }
 
 pub(super) async fn run(session: &Session, args: &DiskDrain) -> Result<()> {
@@ -136,12 +138,7 @@ pub(super) async fn run(session: &Session, args: &DiskDrain) -> Result<()> {
         let is_news =
             last_printed.as_ref().is_none_or(|(last, at)| *last != progress && at.elapsed() >= PRINT_PERIOD);
         if is_over || is_news {
-            let value = DrainJson {
-                server: server.raw(),
-                directory: &directory,
-                draining: true,
-                progress: &progress,
-            };
+            let value = DrainJson::new(server, &directory, &progress);
             session.print(&value, || format!("{name}: {}", progress.describe()))?;
             last_printed = Some((progress, Instant::now()));
         }
