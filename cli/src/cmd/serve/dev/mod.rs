@@ -148,12 +148,9 @@ async fn wait_until_up(
         }
     });
     let logs = dir.join("logs");
-    match waited.await {
-        Ok(outcome) => outcome,
-        Err(_) => {
-            bail!("the cluster is not up after {START_TIMEOUT:?}; the logs in {} may say why", logs.display())
-        }
-    }
+    waited.await.unwrap_or_else(|_| {
+        bail!("the cluster is not up after {START_TIMEOUT:?}; the logs in {} may say why", logs.display())
+    })
 }
 
 /// The first kind of server that is not complete yet, such as `2 of 3 masters`; `None` if all servers are up.

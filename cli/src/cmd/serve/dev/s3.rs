@@ -49,13 +49,10 @@ pub(crate) async fn start_gateway(
     if flags.s3 == Some(0) {
         return None;
     }
-    match try_start_gateway(flags, masters, children).await {
-        Ok(s3) => Some(s3),
-        Err(error) => {
-            tracing::warn!("the cluster runs without an S3 gateway: {}", crate::exit::message_of(&error));
-            None
-        }
-    }
+    let warn = |error: &anyhow::Error| {
+        tracing::warn!("the cluster runs without an S3 gateway: {}", crate::exit::message_of(error))
+    };
+    try_start_gateway(flags, masters, children).await.inspect_err(warn).ok()
 }
 
 async fn try_start_gateway(
