@@ -4,16 +4,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{AccessApply, AccessExport, ClientSettings};
+use super::{AccessApply, AccessExport, ClientSettings, Plain};
 use crate::values::expiry::Expiry;
 use crate::values::owners::find_group;
-
-/// A command that has only the flags of all user commands.
-#[derive(Args, Debug)]
-pub(crate) struct Plain {
-    #[command(flatten)]
-    pub(crate) settings: ClientSettings,
-}
 
 const LOGIN_HELP: &str = "\
 Asks for a token, or reads it from the standard input, and saves it in ~/.config/gfs/token or in the file of --token-file. \

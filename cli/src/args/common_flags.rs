@@ -65,6 +65,13 @@ settings! {
     }
 }
 
+/// A command that has only the flags of all user commands.
+#[derive(Args, Debug)]
+pub(crate) struct Plain {
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
 /// Maximum age of answers with `--read-from shadow`, if no age is given.
 const MAX_AGE_DEFAULT: Duration = Duration::from_secs(10);
 

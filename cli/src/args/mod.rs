@@ -39,15 +39,14 @@ use std::sync::OnceLock;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub(crate) use access::{
-    Access, AccessPrepare, AccessWho, Invite, InvitedRole, Login, Logout, Plain, Switch, Transport, User,
-    UserAdd, UserName, UserRenew,
+    Access, AccessPrepare, AccessWho, Invite, InvitedRole, Login, Logout, Switch, Transport, User, UserAdd,
+    UserName, UserRenew,
 };
 pub(crate) use access_file::{AccessApply, AccessExport};
 pub(crate) use attributes::{Chmod, Chown, NewLength, Set, Tag, Touch, Truncate};
 pub(crate) use backup::{Backup, BackupKey, Restore};
 pub(crate) use cluster::chunkservers::{
-    ClusterForget, Df, MaintenanceTarget, OkToStop, Server, ServerDrain, ServerList, ServerMaintenance,
-    ServerRevoke,
+    ClusterForget, Df, MaintenanceTarget, OkToStop, Server, ServerDrain, ServerMaintenance, ServerRevoke,
 };
 pub(crate) use cluster::disks::{Disk, DiskDrain, DiskList, DiskUndrain, NamedDisk, Scrub};
 pub(crate) use cluster::fsck::{Chunks, Fsck};
@@ -55,7 +54,7 @@ pub(crate) use cluster::masters::{
     MasterCommand, MasterCreate, MasterList, MasterPromote, MasterRecover, MasterRemove, MasterTransferLeader,
 };
 pub(crate) use cluster::status_and_set::{Cluster, ClusterCompare, ClusterSet, ClusterStatus};
-pub(crate) use common_flags::{ClientSettings, LogFormat, ReadFrom, TopSettings, parse_log_format};
+pub(crate) use common_flags::{ClientSettings, LogFormat, Plain, ReadFrom, TopSettings, parse_log_format};
 pub(crate) use diagnose::{Bundle, Calls, DebugCommand, Explain, Log};
 pub(crate) use events::{Watch, Webhook, WebhookAdd, WebhookRemove, WebhookSkip};
 pub(crate) use foreign_syntax::normalize_arguments;

@@ -5,13 +5,13 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::fsck::parse_server;
-use crate::args::ClientSettings;
+use crate::args::{ClientSettings, Plain};
 use crate::values::units::parse_duration;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Server {
     /// List the chunkservers and the progress of drains
-    List(ServerList),
+    List(Plain),
     /// Move all replicas off a chunkserver, so that it can be removed
     #[command(visible_alias = "decommission")]
     Drain(ServerDrain),
@@ -36,12 +36,6 @@ pub(crate) struct ServerRevoke {
     /// The server, as `gfs server list` shows it
     #[arg(value_parser = parse_server)]
     pub(crate) server: u64,
-    #[command(flatten)]
-    pub(crate) settings: ClientSettings,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct ServerList {
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

@@ -10,8 +10,8 @@ use gfs_proto::id::ServerId;
 use gfs_proto::text::{escape_controls, show_bytes, show_rough_duration};
 
 use crate::args::{
-    ClusterForget, MaintenanceTarget, OkToStop, Server, ServerDrain, ServerList, ServerMaintenance,
-    ServerRevoke, TopSettings,
+    ClusterForget, MaintenanceTarget, OkToStop, Plain, Server, ServerDrain, ServerMaintenance, ServerRevoke,
+    TopSettings,
 };
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::df;
@@ -53,7 +53,7 @@ fn explain_unknown_server(error: Error) -> anyhow::Error {
     exit::advise!(error, NotFound => "`gfs server list` shows the chunkservers")
 }
 
-async fn list(session: &Session, _: &ServerList) -> Result<()> {
+async fn list(session: &Session, _: &Plain) -> Result<()> {
     let servers = session.fs.admin().list_servers().await?;
     let all_disks = session.fs.admin().list_disks().await?;
     let widths = ColumnWidths::fitting(
