@@ -25,7 +25,7 @@ use crate::{ChunkserverConfig, Gate, MasterChannel, ReplicaHandler, accept_conne
 /// How often reported changes are forgotten.
 const TIDY_PERIOD: Duration = Duration::from_secs(5);
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct EmulatedServer(Arc<Chunkserver>);
 
 impl EmulatedServer {

@@ -210,11 +210,6 @@ impl Drop for Reservation {
         self.buffer.inner.lock().bytes -= self.bytes;
     }
 }
-impl std::fmt::Debug for Reservation {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Reservation({} bytes)", self.bytes)
-    }
-}
 
 #[cfg(test)]
 mod tests {

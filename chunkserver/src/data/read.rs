@@ -11,7 +11,7 @@ use gfs_proto::size::BLOCK_BYTES;
 use crate::store::files::File;
 use crate::store::{self, Store};
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct ReadPlan {
     pub(crate) committed_length: u32,
     pub(crate) sealed: bool,
@@ -125,14 +125,6 @@ impl ReadPart {
         match self {
             Self::Bytes(_, crcs) => crcs,
             Self::File(range) => &range.crcs,
-        }
-    }
-}
-impl std::fmt::Debug for ReadPart {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Bytes(bytes, _) => write!(f, "Bytes({})", bytes.len()),
-            Self::File(range) => write!(f, "File({} from {})", range.length, range.offset),
         }
     }
 }

@@ -64,7 +64,7 @@ const MASTER_LISTS_MAX: usize = 16;
 const REMOVED_VOLUME_PAUSE: Duration = Duration::from_secs(5);
 
 /// What the server tells masters about itself.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct ServerInfo {
     pub(crate) groups: Arc<Groups>,
     /// `host:port` at which others reach the server.

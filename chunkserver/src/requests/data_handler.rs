@@ -14,7 +14,6 @@ use crate::state::groups::Groups;
 use crate::store::ReadFrom;
 
 /// Serves the requests of the data plane from this server's replicas. The greeting is the root group's.
-#[derive(Debug)]
 pub(crate) struct ReplicaHandler(pub(crate) Arc<Groups>);
 
 impl ReplicaHandler {

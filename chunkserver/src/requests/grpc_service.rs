@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 use crate::data::PushBuffer;
 use crate::state::groups::Groups;
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct ControlService(pub(crate) Arc<Groups>, pub(crate) Arc<PushBuffer>);
 
 /// Maximum number of spans in an answer. The leader joins the answers of all chunkservers.

@@ -13,7 +13,6 @@ use crate::state::server::Chunkserver;
 use crate::store::{Relocation, piece_kind};
 
 /// A volume that this server has stored.
-#[derive(Debug)]
 pub(crate) struct StoredVolume {
     pub(crate) server: Arc<Chunkserver>,
     /// The volume as the root group has last listed it.
@@ -42,7 +41,6 @@ impl StoredVolume {
 }
 
 /// All groups that this process serves. A lookup takes no lock.
-#[derive(Debug)]
 pub(crate) struct Groups {
     /// Also does the work of the whole process: credentials, disks and the greeting.
     pub(crate) root: Arc<Chunkserver>,

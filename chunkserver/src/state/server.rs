@@ -116,12 +116,6 @@ pub(crate) struct Chunkserver {
     pub(crate) siblings: Siblings,
 }
 
-impl std::fmt::Debug for Chunkserver {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Chunkserver({:?})", self.identity.read())
-    }
-}
-
 impl Chunkserver {
     /// A server with the root group's replicas in this store. It is not the primary of any chunk yet, and must not serve reads yet.
     pub(crate) fn new(store: Store, environment: &Environment, gate: Arc<Gate>) -> Arc<Self> {

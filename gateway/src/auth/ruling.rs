@@ -18,7 +18,6 @@ const ON_POLICY: Actions =
     Actions::of(&[Action::GetBucketPolicy, Action::PutBucketPolicy, Action::DeleteBucketPolicy]);
 
 /// An access key that is ready for requests.
-#[derive(Debug)]
 pub(crate) struct KnownKey {
     pub(crate) full: FullKey,
     pub(crate) rights: Arc<Rights>,
@@ -42,7 +41,7 @@ impl KnownKey {
 }
 
 /// A caller in a bucket.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(crate) struct Case<'a> {
     /// `None` for an unsigned request.
     pub(crate) key: Option<&'a KnownKey>,

@@ -1,7 +1,5 @@
 //! The paths that a request may read and write.
 
-use std::fmt;
-
 use crate::access_keys::{Grant, is_at_or_above};
 
 type Filter = Box<dyn Fn(&str) -> bool + Send + Sync>;
@@ -11,12 +9,6 @@ pub(crate) struct Rights {
     grants: Vec<Grant>,
     /// Says which paths a policy takes out of a list.
     is_hidden: Option<Filter>,
-}
-
-impl fmt::Debug for Rights {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rights").field("grants", &self.grants).finish_non_exhaustive()
-    }
 }
 
 impl Rights {

@@ -48,12 +48,6 @@ pub struct RaftService {
     receiving: Semaphore,
 }
 
-impl std::fmt::Debug for RaftService {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "RaftService(m{})", self.id)
-    }
-}
-
 fn malformed_status(error: std::io::Error) -> Status {
     Error::bad_argument(error).into()
 }

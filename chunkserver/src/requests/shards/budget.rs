@@ -23,7 +23,6 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Coding is never urgent, so it gives way to clients. After this time an order stops that, to end before its timeout.
 pub(super) const GIVE_WAY_FOR: Duration = Duration::from_secs(RECONCILE_TIMEOUT.as_secs() / 4);
 
-#[derive(Debug)]
 pub(super) struct Budget {
     buffer: Arc<PushBuffer>,
     /// The bytes that background orders may still take. They leave half of the buffer to clients.
@@ -40,7 +39,6 @@ pub(super) enum Priority {
 }
 
 /// The memory of one order, which is released on drop.
-#[derive(Debug)]
 pub(super) struct Memory<'a> {
     /// How many bytes of each shard a stripe has: whole blocks.
     pub(super) step_bytes: u32,

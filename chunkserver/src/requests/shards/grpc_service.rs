@@ -17,7 +17,6 @@ use crate::state::groups::Groups;
 
 const HANG_CHECK_PERIOD: Duration = Duration::from_millis(250);
 
-#[derive(Debug)]
 pub(crate) struct ShardService {
     groups: Arc<Groups>,
     budget: Arc<Budget>,

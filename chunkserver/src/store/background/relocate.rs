@@ -204,9 +204,3 @@ impl Drop for Relocation {
         }
     }
 }
-
-impl std::fmt::Debug for Relocation {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Relocation({} to {})", self.chunk.handle, self.to.name())
-    }
-}

@@ -63,7 +63,6 @@ const BLOCK_CACHE_BYTES: usize = 8 << 20;
 /// Maximum number of commands queued for the writer; openraft waits when the queue is full.
 const QUEUE_MAX: usize = 4096;
 
-#[derive(Debug)]
 pub(crate) struct LogStore {
     shared: Arc<SharedLog>,
     writer: Writer,
@@ -123,12 +122,6 @@ pub(crate) struct SharedLog {
     /// RocksDB's options, through which its statistics are read.
     #[cfg(test)]
     options: Options,
-}
-
-impl std::fmt::Debug for SharedLog {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("log")
-    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -20,7 +20,7 @@ use crate::storage::types::{Entry, TypeConfig, Vote};
 const PIECE_BYTES_MAX: usize = 2 << 20;
 const _: () = assert!(2 * PIECE_BYTES_MAX < MESSAGE_BYTES_MAX);
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct LogReader {
     shared: Arc<SharedLog>,
 }
