@@ -29,6 +29,11 @@ fn ok_response<T>(output: T) -> Answer<T> {
     Ok(S3Response::new(output))
 }
 
+/// The answer to an operation that only succeeds or fails.
+fn empty_response<T: Default>(outcome: S3Result<()>) -> Answer<T> {
+    outcome.map(|()| S3Response::new(T::default()))
+}
+
 /// Implements [`S3`] from a table with one row for each operation. The first line names the values that every row may use.
 macro_rules! operations {
     (
@@ -59,8 +64,7 @@ operations! {
         ok_response(gateway.create_bucket(context, input).await?)
     }
     fn delete_bucket(DeleteBucketInput) -> DeleteBucketOutput {
-        gateway.delete_bucket(context, &input.bucket).await?;
-        ok_response(DeleteBucketOutput::default())
+        empty_response(gateway.delete_bucket(context, &input.bucket).await)
     }
     fn head_bucket(HeadBucketInput) -> HeadBucketOutput {
         check_bucket(gateway, &input.bucket).await?;
@@ -68,8 +72,7 @@ operations! {
         ok_response(HeadBucketOutput { bucket_region: context.region.clone(), ..HeadBucketOutput::default() })
     }
     fn get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput {
-        check_bucket(gateway, &input.bucket).await?;
-        ok_response(GetBucketLocationOutput::default())
+        empty_response(check_bucket(gateway, &input.bucket).await)
     }
 
     fn list_objects(ListObjectsInput) -> ListObjectsOutput {
@@ -128,20 +131,17 @@ operations! {
         ok_response(GetBucketTaggingOutput { tag_set })
     }
     fn put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput {
-        gateway.put_bucket_tags(&input.bucket, input.tagging.tag_set).await?;
-        ok_response(PutBucketTaggingOutput::default())
+        empty_response(gateway.put_bucket_tags(&input.bucket, input.tagging.tag_set).await)
     }
     fn delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput {
-        gateway.put_bucket_tags(&input.bucket, Vec::new()).await?;
-        ok_response(DeleteBucketTaggingOutput::default())
+        empty_response(gateway.put_bucket_tags(&input.bucket, Vec::new()).await)
     }
 
     fn get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput {
         ok_response(gateway.get_versioning(&input.bucket).await?)
     }
     fn put_bucket_versioning(PutBucketVersioningInput) -> PutBucketVersioningOutput {
-        gateway.put_versioning(&input.bucket, input.versioning_configuration).await?;
-        ok_response(PutBucketVersioningOutput::default())
+        empty_response(gateway.put_versioning(&input.bucket, input.versioning_configuration).await)
     }
     fn get_object_lock_configuration(GetObjectLockConfigurationInput) -> GetObjectLockConfigurationOutput {
         let lock = gateway.get_lock_configuration(&input.bucket).await?;
@@ -149,24 +149,21 @@ operations! {
     }
     fn put_object_lock_configuration(PutObjectLockConfigurationInput) -> PutObjectLockConfigurationOutput {
         let lock = input.object_lock_configuration.unwrap_or_default();
-        gateway.put_lock_configuration(context, &input.bucket, lock).await?;
-        ok_response(PutObjectLockConfigurationOutput::default())
+        empty_response(gateway.put_lock_configuration(context, &input.bucket, lock).await)
     }
     fn get_object_retention(GetObjectRetentionInput) -> GetObjectRetentionOutput {
         let retention = gateway.get_retention(input).await?;
         ok_response(GetObjectRetentionOutput { retention: Some(retention) })
     }
     fn put_object_retention(PutObjectRetentionInput) -> PutObjectRetentionOutput {
-        gateway.put_retention(context, input).await?;
-        ok_response(PutObjectRetentionOutput::default())
+        empty_response(gateway.put_retention(context, input).await)
     }
     fn get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput {
         let legal_hold = gateway.get_legal_hold(input).await?;
         ok_response(GetObjectLegalHoldOutput { legal_hold: Some(legal_hold) })
     }
     fn put_object_legal_hold(PutObjectLegalHoldInput) -> PutObjectLegalHoldOutput {
-        gateway.put_legal_hold(input).await?;
-        ok_response(PutObjectLegalHoldOutput::default())
+        empty_response(gateway.put_legal_hold(input).await)
     }
 
     fn create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput {
@@ -182,8 +179,7 @@ operations! {
         ok_response(gateway.clone().complete_upload_with_keepalive(input, context.clone()).await?)
     }
     fn abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput {
-        gateway.abort_upload(input).await?;
-        ok_response(AbortMultipartUploadOutput::default())
+        empty_response(gateway.abort_upload(input).await)
     }
     fn list_parts(ListPartsInput) -> ListPartsOutput {
         ok_response(gateway.list_parts(input).await?)
@@ -201,8 +197,7 @@ operations! {
         ok_response(gateway.put_lifecycle(input).await?)
     }
     fn delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput {
-        gateway.replace_setting(&input.bucket, |settings| &mut settings.lifecycle, None).await?;
-        ok_response(DeleteBucketLifecycleOutput::default())
+        empty_response(gateway.replace_setting(&input.bucket, |settings| &mut settings.lifecycle, None).await)
     }
 
     fn get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput {
@@ -217,8 +212,7 @@ operations! {
         ok_response(PutBucketCorsOutput::default())
     }
     fn delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput {
-        gateway.replace_setting(&input.bucket, |settings| &mut settings.cors, None).await?;
-        ok_response(DeleteBucketCorsOutput::default())
+        empty_response(gateway.replace_setting(&input.bucket, |settings| &mut settings.cors, None).await)
     }
 
     fn get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput {
@@ -253,20 +247,17 @@ operations! {
     }
     fn put_bucket_notification_configuration(PutBucketNotificationConfigurationInput)
         -> PutBucketNotificationConfigurationOutput {
-        gateway.put_notifications(input).await?;
-        ok_response(PutBucketNotificationConfigurationOutput::default())
+        empty_response(gateway.put_notifications(input).await)
     }
 
     fn put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput {
-        Box::pin(gateway.put_policy(&input.bucket, &input.policy, api.disks_encrypted)).await?;
-        ok_response(PutBucketPolicyOutput::default())
+        empty_response(Box::pin(gateway.put_policy(&input.bucket, &input.policy, api.disks_encrypted)).await)
     }
     fn get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput {
         ok_response(GetBucketPolicyOutput { policy: Some(gateway.get_policy(&input.bucket).await?) })
     }
     fn delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput {
-        gateway.delete_policy(&input.bucket).await?;
-        ok_response(DeleteBucketPolicyOutput::default())
+        empty_response(gateway.delete_policy(&input.bucket).await)
     }
     fn get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput {
         let status = gateway.policy_status(&input.bucket).await?;
@@ -274,16 +265,14 @@ operations! {
     }
     fn put_public_access_block(PutPublicAccessBlockInput) -> PutPublicAccessBlockOutput {
         let block = Some(&input.public_access_block_configuration);
-        gateway.put_public_access_block(&input.bucket, block).await?;
-        ok_response(PutPublicAccessBlockOutput::default())
+        empty_response(gateway.put_public_access_block(&input.bucket, block).await)
     }
     fn get_public_access_block(GetPublicAccessBlockInput) -> GetPublicAccessBlockOutput {
         let block = gateway.get_public_access_block(&input.bucket).await?;
         ok_response(GetPublicAccessBlockOutput { public_access_block_configuration: Some(block) })
     }
     fn delete_public_access_block(DeletePublicAccessBlockInput) -> DeletePublicAccessBlockOutput {
-        gateway.put_public_access_block(&input.bucket, None).await?;
-        ok_response(DeletePublicAccessBlockOutput::default())
+        empty_response(gateway.put_public_access_block(&input.bucket, None).await)
     }
 
     // Buckets and objects have one fixed ACL. Clients ask for it, and store it again.
@@ -300,8 +289,7 @@ operations! {
     }
     fn put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput {
         check_acl_is_unchanged(input.acl.is_some(), input.access_control_policy.as_ref())?;
-        check_bucket(gateway, &input.bucket).await?;
-        ok_response(PutBucketAclOutput::default())
+        empty_response(check_bucket(gateway, &input.bucket).await)
     }
     fn put_object_acl(PutObjectAclInput) -> PutObjectAclOutput {
         check_acl_is_unchanged(input.acl.is_some(), input.access_control_policy.as_ref())?;
