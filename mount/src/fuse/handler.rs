@@ -47,6 +47,15 @@ use crate::statistics::{MountStatistics, STATISTICS_ATTRIBUTE};
 const NAME_BYTES_MAX: u32 = 255;
 const _: () = assert!(NAME_BYTES_MAX as usize == gfs_proto::path::NAME_BYTES_MAX);
 
+/// Implements calls that always fail, from a table of their arguments, their reply and their error.
+macro_rules! refused_calls {
+    ($($name:ident($($argument:ty),+) -> $reply:ty: $errno:ident;)+) => {
+        $(fn $name(&self, _: &Request, $(_: $argument,)+ reply: $reply) {
+            reply.error(Errno::$errno);
+        })+
+    };
+}
+
 impl Filesystem for FuseHandler {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         negotiate(config, self.has_local_locks)?;
@@ -657,63 +666,13 @@ impl Filesystem for FuseHandler {
     }
 
     // After the answer ENOSYS, the kernel handles these calls itself and does not send them again.
-    fn access(&self, _: &Request, _: INodeNo, _: AccessFlags, reply: ReplyEmpty) {
-        reply.error(Errno::ENOSYS);
-    }
-    fn lseek(&self, _: &Request, _: INodeNo, _: FileHandle, _: i64, _: i32, reply: ReplyLseek) {
-        reply.error(Errno::ENOSYS);
-    }
-    fn copy_file_range(
-        &self,
-        _: &Request,
-        _: INodeNo,
-        _: FileHandle,
-        _: u64,
-        _: INodeNo,
-        _: FileHandle,
-        _: u64,
-        _: u64,
-        _: CopyFileRangeFlags,
-        reply: ReplyWrite,
-    ) {
-        reply.error(Errno::ENOSYS);
-    }
-    fn poll(
-        &self,
-        _: &Request,
-        _: INodeNo,
-        _: FileHandle,
-        _: PollNotifier,
-        _: PollEvents,
-        _: PollFlags,
-        reply: ReplyPoll,
-    ) {
-        reply.error(Errno::ENOSYS);
-    }
-    fn tmpfile(
-        &self,
-        _: &Request,
-        _: INodeNo,
-        _: u32,
-        _: u32,
-        _: i32,
-        _: bool,
-        _: Owner,
-        reply: ReplyCreate,
-    ) {
-        reply.error(Errno::ENOSYS);
-    }
-    fn ioctl(
-        &self,
-        _: &Request,
-        _: INodeNo,
-        _: FileHandle,
-        _: IoctlFlags,
-        _: u32,
-        _: &[u8],
-        _: u32,
-        reply: ReplyIoctl,
-    ) {
-        reply.error(Errno::ENOTTY);
+    refused_calls! {
+        access(INodeNo, AccessFlags) -> ReplyEmpty: ENOSYS;
+        lseek(INodeNo, FileHandle, i64, i32) -> ReplyLseek: ENOSYS;
+        copy_file_range(INodeNo, FileHandle, u64, INodeNo, FileHandle, u64, u64, CopyFileRangeFlags)
+            -> ReplyWrite: ENOSYS;
+        poll(INodeNo, FileHandle, PollNotifier, PollEvents, PollFlags) -> ReplyPoll: ENOSYS;
+        tmpfile(INodeNo, u32, u32, i32, bool, Owner) -> ReplyCreate: ENOSYS;
+        ioctl(INodeNo, FileHandle, IoctlFlags, u32, &[u8], u32) -> ReplyIoctl: ENOTTY;
     }
 }
