@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use gfs_proto::trace::Timing;
 use hyper::body::Incoming;
+use hyper::http::request::Parts;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -53,17 +54,13 @@ impl Connection {
     }
 }
 
-pub(super) trait Handler: Send + Sync {
-    fn answer(
-        self: Arc<Self>,
-        request: Request<Incoming>,
-        connection: Arc<Connection>,
-    ) -> BoxFuture<'static, Response<Body>>;
-    fn actions(&self) -> &TaskTracker;
-}
+/// Answers a request.
+pub(super) type Handler =
+    Arc<dyn Fn(Parts, Incoming, Arc<Connection>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
 
 pub(super) async fn serve(
-    handler: Arc<dyn Handler>,
+    handler: Handler,
+    actions: TaskTracker,
     listener: TcpListener,
     tls: Option<TlsAcceptor>,
     mut stop: BoxFuture<'static, ()>,
@@ -84,8 +81,8 @@ pub(super) async fn serve(
     }
     // Closing the connections aborts running uploads, which then delete their partial files.
     connections.shutdown().await;
-    handler.actions().close();
-    tokio::time::timeout(STOP_TIMEOUT, handler.actions().wait()).await.ok();
+    actions.close();
+    tokio::time::timeout(STOP_TIMEOUT, actions.wait()).await.ok();
 }
 
 /// Notes a new connection, and makes room for the next one. `strangers` are those that nothing keeps, the oldest first.
@@ -111,7 +108,7 @@ fn admit(strangers: &mut Vec<Weak<Connection>>, peer: IpAddr, open: usize) -> Ar
 }
 
 async fn serve_until_cut(
-    handler: Arc<dyn Handler>,
+    handler: Handler,
     socket: TcpStream,
     connection: Arc<Connection>,
     tls: Option<TlsAcceptor>,
@@ -126,7 +123,7 @@ async fn serve_until_cut(
 }
 
 async fn serve_socket(
-    handler: Arc<dyn Handler>,
+    handler: Handler,
     socket: WatchedSocket,
     connection: Arc<Connection>,
     tls: Option<TlsAcceptor>,
@@ -140,12 +137,13 @@ async fn serve_socket(
 }
 
 async fn serve_connection(
-    handler: Arc<dyn Handler>,
+    handler: Handler,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     connection: Arc<Connection>,
 ) {
-    let service = service_fn(move |request| {
-        let answer = handler.clone().answer(request, connection.clone());
+    let service = service_fn(move |request: Request<Incoming>| {
+        let (request, body) = request.into_parts();
+        let answer = handler(request, body, connection.clone());
         // Screens refresh all the time. With traces, they would fill `gfs slow` whenever the cluster is unwell.
         async move { Ok::<_, Infallible>(Timing::of_nobody().scope(answer).await) }
     });

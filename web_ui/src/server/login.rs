@@ -12,7 +12,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::RETRY_AFTER;
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Method, Request, Response, StatusCode};
+use hyper::{HeaderMap, Method, Response, StatusCode};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
@@ -97,21 +97,6 @@ pub struct LoginServer {
     actions: TaskTracker,
 }
 
-impl Handler for LoginServer {
-    fn answer(
-        self: Arc<Self>,
-        request: Request<Incoming>,
-        connection: Arc<Connection>,
-    ) -> BoxFuture<'static, Response<Body>> {
-        let (request, body) = request.into_parts();
-        async move { self.route(&request, body, &connection).await }.boxed()
-    }
-
-    fn actions(&self) -> &TaskTracker {
-        &self.actions
-    }
-}
-
 impl LoginServer {
     pub fn new(config: Config, authenticator: Box<dyn Authenticator>) -> Self {
         if let Some(url) = config.url.as_ref().filter(|url| !url.path.is_empty()) {
@@ -138,8 +123,13 @@ impl LoginServer {
     }
 
     pub fn serve(self, listener: TcpListener, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        let tls = self.config.tls.clone();
-        Box::pin(connections::serve(Arc::new(self), listener, tls, stop))
+        let (tls, actions) = (self.config.tls.clone(), self.actions.clone());
+        let server = Arc::new(self);
+        let handler: Handler = Arc::new(move |request, body, connection| {
+            let server = server.clone();
+            Box::pin(async move { server.route(&request, body, &connection).await })
+        });
+        Box::pin(connections::serve(handler, actions, listener, tls, stop))
     }
 
     /// Whether the credentials of a session are still valid. If not, it ends.

@@ -100,7 +100,12 @@ impl Page {
     }
 
     pub fn serve(self, listener: TcpListener, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        let tls = self.config.tls.clone();
-        Box::pin(connections::serve(Arc::new(self), listener, tls, stop))
+        let (tls, actions) = (self.config.tls.clone(), self.actions.clone());
+        let page = Arc::new(self);
+        let handler: connections::Handler = Arc::new(move |request, body, connection| {
+            let page = page.clone();
+            Box::pin(async move { page.route(&request, body, &connection).await })
+        });
+        Box::pin(connections::serve(handler, actions, listener, tls, stop))
     }
 }

@@ -13,13 +13,12 @@ use gfs_proto::trace::Timing;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Method, Response, StatusCode};
 use maud::Markup;
 use tokio::time::timeout;
-use tokio_util::task::TaskTracker;
 
 use super::Page;
-use super::connections::{Connection, Handler};
+use super::connections::Connection;
 use super::transfer::{self, Body, Purpose, whole_body};
 use crate::actions::{self, Answer};
 use crate::address::Fields;
@@ -99,21 +98,6 @@ async fn read_form(body: Incoming) -> Option<Fields> {
     let form =
         timeout(transfer::SILENCE_MAX, Limited::new(body, FORM_BYTES_MAX).collect()).await.ok()?.ok()?;
     Some(Fields::parse(&form.to_bytes()))
-}
-
-impl Handler for Page {
-    fn answer(
-        self: Arc<Self>,
-        request: Request<Incoming>,
-        connection: Arc<Connection>,
-    ) -> BoxFuture<'static, Response<Body>> {
-        let (request, body) = request.into_parts();
-        async move { self.route(&request, body, &connection).await }.boxed()
-    }
-
-    fn actions(&self) -> &TaskTracker {
-        &self.actions
-    }
 }
 
 impl Page {
