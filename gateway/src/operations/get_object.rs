@@ -59,7 +59,7 @@ impl Object {
         decode_record(&self.attributes, TAGS).unwrap_or_default()
     }
     /// The checksum of the whole object. Answers name its type also beside the checksum of a part.
-    fn checksum(&self) -> Option<&S3Checksum> {
+    pub(super) fn checksum(&self) -> Option<&S3Checksum> {
         self.content.as_ref()?.sum.as_ref()
     }
     fn tag_count(&self) -> Option<i32> {

@@ -90,7 +90,7 @@ impl ListPage {
         });
         keys.collect()
     }
-    fn objects(&self) -> Option<Vec<Object>> {
+    fn objects(&self, owner: Option<Owner>) -> Option<Vec<Object>> {
         let objects = self.items.iter().filter_map(|item| match item {
             ListedItem::Object { key, file, length } => {
                 let sum = ContentRecord::stored_with(file).and_then(|content| content.sum);
@@ -100,6 +100,7 @@ impl ListPage {
                     e_tag: Some(etag_of(file)),
                     key: Some(self.escape(key)),
                     last_modified: Some(truncate_to_seconds(file.modified).into()),
+                    owner: owner.clone(),
                     size: i64::try_from(*length).ok(),
                     storage_class: Some(ObjectStorageClass::from_static(ObjectStorageClass::STANDARD)),
                     ..Object::default()
@@ -184,9 +185,7 @@ impl Gateway {
             marker: Some(page.escape(input.marker.unwrap_or_default())),
             max_keys: Some(input.max_keys.unwrap_or(PAGE_MAX)),
             is_truncated: Some(page.is_truncated),
-            contents: page.objects().map(|objects| {
-                objects.into_iter().map(|object| Object { owner: Some(fixed_owner()), ..object }).collect()
-            }),
+            contents: page.objects(Some(fixed_owner())),
             common_prefixes: page.common_prefixes(),
             delimiter: page.escaped_delimiter(input.delimiter),
             next_marker: page.next_marker().map(|last| page.escape(last)),
@@ -204,8 +203,6 @@ impl Gateway {
         let token = input.continuation_token.as_deref().map(parse_continuation_token).transpose()?;
         let after = token.as_deref().or(input.start_after.as_deref());
         let page = self.list_page(page_request!(input, after), context).await?;
-        let with_owner =
-            |object| Object { owner: input.fetch_owner.and_then(|is| is.then(fixed_owner)), ..object };
         let keys = wants_metadata.then(|| page.keys());
         let mut answer = S3Response::new(ListObjectsV2Output {
             name: Some(input.bucket),
@@ -215,7 +212,7 @@ impl Gateway {
             continuation_token: input.continuation_token,
             is_truncated: Some(page.is_truncated),
             next_continuation_token: page.next_marker().map(|last| BASE64.encode(last)),
-            contents: page.objects().map(|objects| objects.into_iter().map(with_owner).collect()),
+            contents: page.objects(input.fetch_owner.and_then(|is| is.then(fixed_owner))),
             common_prefixes: page.common_prefixes(),
             delimiter: page.escaped_delimiter(input.delimiter),
             start_after: input.start_after.map(|after| page.escape(after)),

@@ -43,9 +43,7 @@ impl Gateway {
         object: &Object,
         number: i32,
     ) -> S3Result<Option<S3Checksum>> {
-        let Some(whole) = object.content.as_ref().and_then(|content| content.sum.as_ref()) else {
-            return Ok(None);
-        };
+        let Some(whole) = object.checksum() else { return Ok(None) };
         if whole.parts == 0 {
             // An object that was uploaded in one request counts as one part, which has the checksum of the object.
             let is_one = object.content.as_ref().is_some_and(|content| !content.etag.contains('-'));
@@ -70,7 +68,7 @@ impl Gateway {
             context.headers.get_all("x-amz-object-attributes").iter().filter_map(|text| text.to_str().ok());
         let wanted: Vec<&str> = wanted.flat_map(|text| text.split(',')).map(str::trim).collect();
         let wants = |name: &str| wanted.contains(&name);
-        let sum = object.content.as_ref().and_then(|content| content.sum.as_ref());
+        let sum = object.checksum();
         let mut checksum = Checksum::default();
         set_checksum!(checksum, sum);
         checksum.checksum_type = sum.map(S3Checksum::checksum_type);

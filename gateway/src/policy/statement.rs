@@ -183,9 +183,6 @@ impl Policy {
     }
     /// The users and keys that the statements name.
     pub(crate) fn principals(&self) -> impl Iterator<Item = &String> {
-        self.statements.iter().flat_map(|statement| match &statement.principals {
-            Principals::Named(names) => &names[..],
-            Principals::Everybody => &[],
-        })
+        self.statements.iter().flat_map(Statement::named_principals)
     }
 }

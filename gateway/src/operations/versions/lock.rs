@@ -18,10 +18,6 @@ use crate::mapping::versions::{
 use crate::operations::get_object::Object;
 
 impl Gateway {
-    async fn lock_of_bucket(&self, address: &ObjectAddress) -> S3Result<ObjectLock> {
-        self.versions_of_bucket(&address.bucket).await?.lock.ok_or_else(bucket_has_no_lock)
-    }
-
     /// The lock that the headers of a request ask for. Fails before content is sent; the masters check it again.
     pub(crate) async fn new_lock_for(
         &self,
@@ -50,7 +46,7 @@ impl Gateway {
     }
 
     async fn open_in_locked_bucket(&self, address: &ObjectAddress, id: Option<&str>) -> S3Result<Object> {
-        self.lock_of_bucket(address).await?;
+        self.versions_of_bucket(&address.bucket).await?.lock.ok_or_else(bucket_has_no_lock)?;
         self.open_version(address, id).await
     }
 
