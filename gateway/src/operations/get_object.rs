@@ -135,37 +135,54 @@ impl ReadConditions {
     }
 }
 
-/// Makes the answer to a GET or HEAD. This is a macro, because both have the same fields, but different types.
-macro_rules! response_with_headers {
-    ($output:ident, $object:expr, $part:expr, $sum:expr, $may_read:expr) => {{
-        let headers = $object.headers();
-        let retention = $object.attributes.retention.filter(|_| $may_read(Action::GetObjectRetention));
-        let legal_hold = $object.attributes.legal_hold.filter(|_| $may_read(Action::GetObjectLegalHold));
+/// Opens the object of a GET or HEAD. Returns the answer without a body, the object, the range, and the number of tags.
+/// This is a macro, because both have the same fields, but different types.
+macro_rules! open_with_response {
+    ($gateway:ident, $context:ident, $input:ident, $output:ident) => {{
+        let address = $gateway.store.root.address_of(&$input.bucket, &$input.key);
+        let object = $gateway.open_version(&address, $input.version_id.as_deref()).await?;
+        let conditions = ReadConditions {
+            matching: $input.if_match.clone(),
+            none: $input.if_none_match.clone(),
+            modified: $input.if_modified_since.clone(),
+            unmodified: $input.if_unmodified_since.clone(),
+        };
+        conditions.check(&object)?;
+        let part = RequestedRange::new(&object, $input.range, $input.part_number, $context)?;
+        let sum = $gateway.checksum_to_send(&object, &part, $input.checksum_mode.is_some()).await?;
+        let may_read = |action| $context.may_also_read(action, &$input.key, $input.version_id.as_deref());
+        let headers = object.headers();
+        let retention = object.attributes.retention.filter(|_| may_read(Action::GetObjectRetention));
+        let legal_hold = object.attributes.legal_hold.filter(|_| may_read(Action::GetObjectLegalHold));
         let mut output = $output {
             accept_ranges: Some("bytes".to_owned()),
             cache_control: headers.cache_control,
             content_disposition: headers.content_disposition,
             content_encoding: headers.content_encoding,
             content_language: headers.content_language,
-            content_length: i64::try_from($part.range.end - $part.range.start).ok(),
-            content_range: $part.header,
-            content_type: headers.content_type.or_else(|| Some($object.default_content_type().to_owned())),
-            checksum_type: $sum.as_ref().and($object.checksum()).map(S3Checksum::checksum_type),
-            e_tag: Some(etag_of(&$object.attributes)),
+            content_length: i64::try_from(part.range.end - part.range.start).ok(),
+            content_range: part.header,
+            content_type: headers.content_type.or_else(|| Some(object.default_content_type().to_owned())),
+            checksum_type: sum.as_ref().and(object.checksum()).map(S3Checksum::checksum_type),
+            e_tag: Some(etag_of(&object.attributes)),
             expires: headers.expires.and_then(timestamp_from_seconds),
-            last_modified: Some($object.modified_in_whole_seconds().into()),
+            last_modified: Some(object.modified_in_whole_seconds().into()),
             metadata: Some(headers.metadata.into_iter().collect()),
             object_lock_legal_hold_status: legal_hold.map(|is_on| legal_hold_name(is_on).to_owned().into()),
             object_lock_mode: retention.map(|retention| mode_name(retention.mode).to_owned().into()),
             object_lock_retain_until_date: retention.map(|retention| retention.until.into()),
-            parts_count: $part.count,
-            version_id: $object.version.clone(),
+            parts_count: part.count,
+            version_id: object.version.clone(),
             website_redirect_location: headers.redirect,
             ..$output::default()
         };
-        set_checksum!(output, &$sum);
+        set_checksum!(output, &sum);
         let expires = headers.expires_text.and_then(|text| HeaderValue::try_from(text).ok());
-        S3Response::with_headers(output, expires.map(|text| (EXPIRES, text)).into_iter().collect())
+        output.expiration = $gateway.expiration_of_opened(&$input.bucket, &$input.key, &object).await;
+        let answer =
+            S3Response::with_headers(output, expires.map(|text| (EXPIRES, text)).into_iter().collect());
+        let tag_count = object.tag_count().filter(|_| may_read(Action::GetObjectTagging));
+        (answer, object, part.range, tag_count)
     }};
 }
 
@@ -285,25 +302,12 @@ impl Gateway {
         context: &RequestContext,
         input: &GetObjectInput,
     ) -> S3Result<S3Response<GetObjectOutput>> {
-        let address = self.store.root.address_of(&input.bucket, &input.key);
-        let conditions = ReadConditions {
-            matching: input.if_match.clone(),
-            none: input.if_none_match.clone(),
-            modified: input.if_modified_since.clone(),
-            unmodified: input.if_unmodified_since.clone(),
-        };
-        let object = self.open_version(&address, input.version_id.as_deref()).await?;
-        conditions.check(&object)?;
-        let part = RequestedRange::new(&object, input.range, input.part_number, context)?;
-        let sum = self.checksum_to_send(&object, &part, input.checksum_mode.is_some()).await?;
-        let may_read = |action| context.may_also_read(action, &input.key, input.version_id.as_deref());
-        let mut answer = response_with_headers!(GetObjectOutput, object, part, sum, may_read);
-        answer.output.expiration = self.expiration_of_opened(&input.bucket, &input.key, &object).await;
-        answer.output.tag_count = object.tag_count().filter(|_| may_read(Action::GetObjectTagging));
+        let (mut answer, object, range, tag_count) =
+            open_with_response!(self, context, input, GetObjectOutput);
+        answer.output.tag_count = tag_count;
         answer.output.body = Some(match object.file {
             Some(file) => {
-                Download::begin(file, part.range, self.store.memory.clone(), Some(self.metrics.clone()))
-                    .await?
+                Download::begin(file, range, self.store.memory.clone(), Some(self.metrics.clone())).await?
             }
             None => StreamingBlob::from(s3s::Body::empty()),
         });
@@ -318,21 +322,8 @@ impl Gateway {
         context: &RequestContext,
         input: &HeadObjectInput,
     ) -> S3Result<S3Response<HeadObjectOutput>> {
-        let address = self.store.root.address_of(&input.bucket, &input.key);
-        let object = self.open_version(&address, input.version_id.as_deref()).await?;
-        let conditions = ReadConditions {
-            matching: input.if_match.clone(),
-            none: input.if_none_match.clone(),
-            modified: input.if_modified_since.clone(),
-            unmodified: input.if_unmodified_since.clone(),
-        };
-        conditions.check(&object)?;
-        let part = RequestedRange::new(&object, input.range, input.part_number, context)?;
-        let sum = self.checksum_to_send(&object, &part, input.checksum_mode.is_some()).await?;
-        let may_read = |action| context.may_also_read(action, &input.key, input.version_id.as_deref());
-        let mut answer = response_with_headers!(HeadObjectOutput, object, part, sum, may_read);
-        answer.output.expiration = self.expiration_of_opened(&input.bucket, &input.key, &object).await;
-        if let Some(count) = object.tag_count().filter(|_| may_read(Action::GetObjectTagging)) {
+        let (mut answer, _, _, tag_count) = open_with_response!(self, context, input, HeadObjectOutput);
+        if let Some(count) = tag_count {
             answer.headers.insert("x-amz-tagging-count", count.into());
         }
         Ok(answer)
