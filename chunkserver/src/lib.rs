@@ -33,7 +33,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join, join_all};
+use futures::future::{join, join_all};
 use gfs_proto::access::{Gate, with_access_check};
 use gfs_proto::batches::with_batches;
 use gfs_proto::leader::MasterChannel;
@@ -99,17 +99,8 @@ pub async fn run(
 /// Like [`run`], with a store that is already open.
 ///
 /// The future is boxed here, so that the server is compiled with this crate, not again with each program.
-pub fn run_with_store(
-    store: Store,
-    config: ChunkserverConfig,
-    environment: Environment,
-    listener: Box<dyn Listener>,
-    stop: CancellationToken,
-) -> BoxFuture<'static, Result<()>> {
-    Box::pin(serve(store, config, environment, listener, stop))
-}
-
-async fn serve(
+#[gfs_proto::boxed]
+pub async fn run_with_store(
     store: Store,
     config: ChunkserverConfig,
     environment: Environment,

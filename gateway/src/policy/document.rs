@@ -1,7 +1,6 @@
 //! Reads the JSON of a policy. It refuses, by name, whatever the gateway would not carry out.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use super::actions::{Action, Actions, NAMES};
 use super::condition::{Condition, ConditionKey, Effect, Test};
@@ -23,20 +22,16 @@ pub(crate) enum Subject<'a> {
     Key,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Refusal {
+    #[error("{0}")]
     Malformed(String),
     /// S3 would accept the policy.
+    #[error("{0}")]
     Unsupported(String),
 }
-use Refusal::{Malformed, Unsupported};
 
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Malformed(text) | Unsupported(text)) = self;
-        f.write_str(text)
-    }
-}
+use Refusal::{Malformed, Unsupported};
 
 type Result<T> = std::result::Result<T, Refusal>;
 

@@ -39,7 +39,7 @@ const _: () = assert!(TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 const CLIENTS: usize = 1000;
 
 /// The clients that hold directory delegations, as far as this leader knows.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct DelegationHolders {
     state: Mutex<HolderState>,
     /// Notified when a client is asked to give a directory back.
@@ -56,12 +56,6 @@ struct HolderState {
     renewed: BTreeMap<ClientId, Moment>,
     /// Twice the number of clients that the last pruning kept, so that renewals take constant time on average.
     prune_above: usize,
-}
-
-impl Default for DelegationHolders {
-    fn default() -> Self {
-        Self { state: Mutex::default(), recall_started: watch::Sender::new(()) }
-    }
 }
 
 impl DelegationHolders {
