@@ -35,6 +35,8 @@ const RECEIVE_MAX: usize = 2;
 const SYNC_TIMEOUT: Duration = Duration::from_millis(20);
 const _: () = assert!(SYNC_TIMEOUT.as_millis() < HEARTBEAT_DEFAULT.as_millis());
 
+type Answer = Result<Response<pb::RaftMessage>, Status>;
+
 pub struct RaftService {
     raft: Raft,
     /// Weak, so that the state can be closed while the server still runs.
@@ -144,7 +146,7 @@ impl RaftService {
 
 #[gfs_proto::boxed]
 impl pb::raft_server::Raft for RaftService {
-    async fn append(&self, request: Request<pb::RaftMessage>) -> Result<Response<pb::RaftMessage>, Status> {
+    async fn append(&self, request: Request<pb::RaftMessage>) -> Answer {
         let closed = request.extensions().get::<Origin>().map(|origin| origin.closed.clone());
         let message = request.into_inner();
         fault::try_reach("raft::rpc::append_received").await?;
@@ -165,7 +167,7 @@ impl pb::raft_server::Raft for RaftService {
         Ok(self.encode_reply(message.source, &AppendReply::from(response)))
     }
 
-    async fn vote(&self, request: Request<pb::RaftMessage>) -> Result<Response<pb::RaftMessage>, Status> {
+    async fn vote(&self, request: Request<pb::RaftMessage>) -> Answer {
         let message = request.into_inner();
         let vote = self.decode_checked::<VoteBody>(&message)?.into_request().map_err(malformed_status)?;
         fault::try_reach("raft::rpc::vote_received").await?;
@@ -176,7 +178,7 @@ impl pb::raft_server::Raft for RaftService {
         Ok(self.encode_reply(message.source, &VoteReply::from(response)))
     }
 
-    async fn pre_vote(&self, request: Request<pb::RaftMessage>) -> Result<Response<pb::RaftMessage>, Status> {
+    async fn pre_vote(&self, request: Request<pb::RaftMessage>) -> Answer {
         let message = request.into_inner();
         let vote = self.decode_checked::<VoteBody>(&message)?.into_request().map_err(malformed_status)?;
         let response = cancel_safe(&self.raft, |raft| async move { raft.pre_vote(vote).await })
@@ -185,10 +187,7 @@ impl pb::raft_server::Raft for RaftService {
         Ok(self.encode_reply(message.source, &VoteReply::from(response)))
     }
 
-    async fn transfer_leader(
-        &self,
-        request: Request<pb::RaftMessage>,
-    ) -> Result<Response<pb::RaftMessage>, Status> {
+    async fn transfer_leader(&self, request: Request<pb::RaftMessage>) -> Answer {
         let message = request.into_inner();
         let transfer =
             self.decode_checked::<TransferBody>(&message)?.into_request().map_err(malformed_status)?;
@@ -199,25 +198,19 @@ impl pb::raft_server::Raft for RaftService {
         Ok(self.encode_reply(message.source, &TransferReply::from(response)))
     }
 
-    async fn is_leader_gone(
-        &self,
-        request: Request<pb::RaftMessage>,
-    ) -> Result<Response<pb::RaftMessage>, Status> {
+    async fn is_leader_gone(&self, request: Request<pb::RaftMessage>) -> Answer {
         let message = request.into_inner();
         let leader = self.decode_checked::<GoneBody>(&message)?.into_vote().map_err(malformed_status)?;
         Ok(self.encode_reply(message.source, &self.succession.answer(leader).await))
     }
 
-    async fn replaced(&self, request: Request<pb::RaftMessage>) -> Result<Response<pb::RaftMessage>, Status> {
+    async fn replaced(&self, request: Request<pb::RaftMessage>) -> Answer {
         let message = request.into_inner();
         self.members.network.note_replaced_by(self.decode_checked::<String>(&message)?);
         Ok(self.encode_reply(message.source, &()))
     }
 
-    async fn install_snapshot(
-        &self,
-        request: Request<tonic::Streaming<pb::SnapshotFrame>>,
-    ) -> Result<Response<pb::RaftMessage>, Status> {
+    async fn install_snapshot(&self, request: Request<tonic::Streaming<pb::SnapshotFrame>>) -> Answer {
         let mut stream = request.into_inner();
         let first = checkpoint_transfer::next_frame(&mut stream).await?.and_then(|frame| frame.part);
         let Some(pb::snapshot_frame::Part::Start(start)) = first else {
