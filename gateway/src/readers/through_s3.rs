@@ -268,12 +268,8 @@ impl Question<'_> {
     /// What a request must and must not be like.
     fn conditions(&self) -> Vec<String> {
         let (operation, object) = (self.place.operation(), self.place.object());
-        let statements = self.case.depending_on_request(
-            operation,
-            object,
-            &self.facts(&Fact::Unknown),
-            &self.facts(&Fact::TestedBefore),
-        );
+        let [worst, best] = [Fact::Unknown, Fact::TestedBefore].map(|fact| self.facts(&fact));
+        let statements = self.case.depending_on_request(operation, object, &worst, &best);
         let describe = |statement: &Statement| {
             let verb = if statement.is_deny() { "does not meet" } else { "meets" };
             format!("the request {verb} {} (statement {:?})", statement.conditions_text(), statement.name)

@@ -104,11 +104,10 @@ impl Filesystem for FuseHandler {
         // The kernel passes a handle only before a read or seek, not for `fstat`.
         let is_for_read = handle.is_some();
         self.answer("getattr", request, move |tree, caller| async move {
-            let stat = tree.stat(caller, tree.view.entry_id(ino), is_for_read);
+            let id = tree.view.entry_id(ino);
+            let stat = tree.stat(caller, id, is_for_read);
             let send = |reply, shown| reply_attributes(&tree, reply, shown);
-            tree.calls_that_describe(tree.view.entry_id(ino))
-                .run(caller, Order::Free, reply, stat, send)
-                .await;
+            tree.calls_that_describe(id).run(caller, Order::Free, reply, stat, send).await;
         });
     }
     fn statx(
@@ -121,21 +120,18 @@ impl Filesystem for FuseHandler {
         reply: ReplyStatx,
     ) {
         self.answer("statx", request, move |tree, caller| async move {
-            let stat = tree.stat(caller, tree.view.entry_id(ino), false);
+            let id = tree.view.entry_id(ino);
+            let stat = tree.stat(caller, id, false);
             let send = |reply: ReplyStatx, shown: KernelResult<KernelEntry>| match shown {
                 Ok(shown) => {
                     tree.record_answer(&shown);
                     let btime = Some(shown.entry.created);
-                    reply.statx(
-                        &shown.validity.attributes,
-                        &StatxAttr { btime, ..StatxAttr::from(shown.attributes) },
-                    );
+                    let attributes = StatxAttr { btime, ..StatxAttr::from(shown.attributes) };
+                    reply.statx(&shown.validity.attributes, &attributes);
                 }
                 Err(error) => reply.error(error),
             };
-            tree.calls_that_describe(tree.view.entry_id(ino))
-                .run(caller, Order::Free, reply, stat, send)
-                .await;
+            tree.calls_that_describe(id).run(caller, Order::Free, reply, stat, send).await;
         });
     }
     fn setattr(
@@ -286,15 +282,15 @@ impl Filesystem for FuseHandler {
             OpenAccMode::O_RDWR => rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK,
         };
         self.answer("open", request, move |tree, caller| async move {
-            let open = tree.open(caller, tree.view.entry_id(ino), access, wanted);
+            let id = tree.view.entry_id(ino);
+            let open = tree.open(caller, id, access, wanted);
             let send = |reply: ReplyOpen, opened| match opened {
                 Ok((handle, caching)) => {
                     reply.opened(FileHandle(handle), cache_flags(to_open_flags(how.0), caching))
                 }
                 Err(error) => reply.error(error),
             };
-            if let Some(Ok((handle, _))) =
-                tree.calls_on(tree.view.entry_id(ino)).run(caller, Order::Free, reply, open, send).await
+            if let Some(Ok((handle, _))) = tree.calls_on(id).run(caller, Order::Free, reply, open, send).await
             {
                 tree.files.release_unused_handle(handle);
             }
@@ -522,10 +518,9 @@ impl Filesystem for FuseHandler {
         }
         let is_root = request.uid() == Some(0);
         self.answer("fallocate", request, move |tree, caller| async move {
-            let allocate = tree.allocate(tree.view.entry_id(ino), handle.0, offset, length, is_root);
-            tree.calls_on(tree.view.entry_id(ino))
-                .run(caller, Order::BeforeLaterCalls, reply, allocate, reply_empty)
-                .await;
+            let id = tree.view.entry_id(ino);
+            let allocate = tree.allocate(id, handle.0, offset, length, is_root);
+            tree.calls_on(id).run(caller, Order::BeforeLaterCalls, reply, allocate, reply_empty).await;
         });
     }
 
@@ -584,8 +579,9 @@ impl Filesystem for FuseHandler {
 
     fn statfs(&self, request: &Request, ino: INodeNo, reply: ReplyStatfs) {
         self.answer("statfs", request, move |tree, caller| async move {
-            let count = tree.block_counts_at(tree.view.entry_id(ino));
-            tree.calls_on(tree.view.entry_id(ino))
+            let id = tree.view.entry_id(ino);
+            let count = tree.block_counts_at(id);
+            tree.calls_on(id)
                 .run(caller, Order::Free, reply, count, |reply, counted| match counted {
                     Ok(blocks) => {
                         let all = blocks.all;
@@ -614,10 +610,9 @@ impl Filesystem for FuseHandler {
         let value = value.to_vec();
         self.answer("setxattr", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
+            let change = tree.set_extended(id, &name, value, how);
             let send = |reply, set| reply_empty(reply, tree.refuse_if_gone(caller, id, set));
-            tree.calls_on(id)
-                .run(caller, Order::BeforeLaterCalls, reply, tree.set_extended(id, &name, value, how), send)
-                .await;
+            tree.calls_on(id).run(caller, Order::BeforeLaterCalls, reply, change, send).await;
         });
     }
     fn getxattr(&self, request: &Request, ino: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
@@ -629,39 +624,33 @@ impl Filesystem for FuseHandler {
         if name == crate::IDENTITY_ATTRIBUTE {
             let identity =
                 |tree: &Arc<Tree>| format!("{} {}", tree.fs.cluster_id(), tree.view.entry_id(ino).raw());
-            return reply_xattr(
-                reply,
-                self.tree.get().map(identity).map(String::into_bytes).ok_or(Errno::EAGAIN),
-                room,
-            );
+            let value = self.tree.get().map(identity).map(String::into_bytes);
+            return reply_xattr(reply, value.ok_or(Errno::EAGAIN), room);
         }
         let name = name.to_owned();
         self.answer("getxattr", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
+            let read = tree.extended_value(id, &name);
             let send = |reply, value| reply_xattr(reply, tree.refuse_if_gone(caller, id, value), room);
-            tree.calls_that_describe(id)
-                .run(caller, Order::Free, reply, tree.extended_value(id, &name), send)
-                .await;
+            tree.calls_that_describe(id).run(caller, Order::Free, reply, read, send).await;
         });
     }
     fn listxattr(&self, request: &Request, ino: INodeNo, room: u32, reply: ReplyXattr) {
         let is_root = request.uid() == Some(0);
         self.answer("listxattr", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
+            let list = tree.extended_names(id, is_root);
             let send = |reply, names| reply_xattr(reply, tree.refuse_if_gone(caller, id, names), room);
-            tree.calls_that_describe(id)
-                .run(caller, Order::Free, reply, tree.extended_names(id, is_root), send)
-                .await;
+            tree.calls_that_describe(id).run(caller, Order::Free, reply, list, send).await;
         });
     }
     fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = name.to_owned();
         self.answer("removexattr", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
+            let remove = tree.remove_extended(id, &name);
             let send = |reply, removed| reply_empty(reply, tree.refuse_if_gone(caller, id, removed));
-            tree.calls_on(id)
-                .run(caller, Order::BeforeLaterCalls, reply, tree.remove_extended(id, &name), send)
-                .await;
+            tree.calls_on(id).run(caller, Order::BeforeLaterCalls, reply, remove, send).await;
         });
     }
 

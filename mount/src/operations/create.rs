@@ -150,13 +150,11 @@ impl Tree {
     /// Creates an entry. `target` is the target of a symbolic link.
     pub(crate) async fn make(
         &self,
-        (directory, new_name): (EntryId, &OsStr),
+        at: (EntryId, &OsStr),
         wanted: &NewEntry,
         target: Option<&OsStr>,
     ) -> KernelResult<KernelEntry> {
-        self.make_entry((directory, new_name), wanted, target)
-            .await
-            .map(|made| self.report_to_kernel_entry(made))
+        self.make_entry(at, wanted, target).await.map(|made| self.report_to_kernel_entry(made))
     }
 
     async fn make_entry(

@@ -117,11 +117,8 @@ impl Tree {
             self.check_fits_free_space(id, growth).await?;
             self.confirm_stand_in(id).await?;
             if !self.rights.is_full() {
-                self.prepare_restricted_update(
-                    id,
-                    &AttributeUpdate { length: Some(end), ..AttributeUpdate::default() },
-                )
-                .await?;
+                let update = AttributeUpdate { length: Some(end), ..AttributeUpdate::default() };
+                self.prepare_restricted_update(id, &update).await?;
             }
             self.files.handle(handle)?.file.extend(end).await?;
         }
@@ -138,11 +135,8 @@ impl Tree {
     /// Removes the set-uid and set-gid bits of an open file before a user without privileges changes its content.
     pub(crate) async fn clear_set_id_bits(&self, file: &Inode) -> KernelResult<()> {
         if file.has_set_id_bits() {
-            self.set_attributes(
-                file.id,
-                AttributeUpdate { unprivileged: true, ..AttributeUpdate::default() },
-            )
-            .await?;
+            let update = AttributeUpdate { unprivileged: true, ..AttributeUpdate::default() };
+            self.set_attributes(file.id, update).await?;
             self.invalidate_if_different(file.id);
         }
         Ok(())

@@ -235,12 +235,8 @@ impl LoginServer {
             |name: &&str| name.len() == BROWSER_DIGITS && name.bytes().all(|digit| digit.is_ascii_hexdigit());
         let browser = fields.find("browser").filter(is_name).map(str::to_owned);
         let session = Arc::new(Session { page, credentials, url: self.site.url_of(request), browser });
-        if !self.sessions.insert(
-            &session.page.guard.directory,
-            &user,
-            Instant::now() + SESSION_LIFETIME,
-            session.clone(),
-        ) {
+        let ends = Instant::now() + SESSION_LIFETIME;
+        if !self.sessions.insert(&session.page.guard.directory, &user, ends, session.clone()) {
             let problem = "Too many users are logged in. Try again later, or run your own `gfs ui`.";
             return self.form(StatusCode::SERVICE_UNAVAILABLE, &fields, Some(problem));
         }

@@ -70,11 +70,8 @@ impl Offer<'_> {
             Wanted::BeyondEnd => {
                 let mut refusal =
                     responses::text(StatusCode::RANGE_NOT_SATISFIABLE, "The file ends before this range.");
-                responses::set_header(
-                    &mut refusal,
-                    header::CONTENT_RANGE,
-                    &format!("bytes */{}", self.length),
-                );
+                let whole = format!("bytes */{}", self.length);
+                responses::set_header(&mut refusal, header::CONTENT_RANGE, &whole);
                 return Err(Box::new(refusal));
             }
             Wanted::OtherContent => {

@@ -65,16 +65,11 @@ impl Shards for ShardService {
         let order = request.into_inner();
         let server = self.groups.for_order(order.handle)?.clone();
         let budget = self.budget.clone();
-        self.run_order(
-            order.handle,
-            Box::pin(async move {
-                server
-                    .make_shard(&order, &budget)
-                    .await
-                    .map(|stored_length| pb::MakeShardReply { stored_length })
-            }),
-        )
-        .await
+        let handle = order.handle;
+        let work = async move {
+            Ok(pb::MakeShardReply { stored_length: server.make_shard(&order, &budget).await? })
+        };
+        self.run_order(handle, Box::pin(work)).await
     }
 
     async fn name_shards(&self, request: Request<pb::NameShardsRequest>) -> Reply<pb::NameShardsReply> {
@@ -87,13 +82,10 @@ impl Shards for ShardService {
         let order = request.into_inner();
         let server = self.groups.for_order(order.handle)?.clone();
         let budget = self.budget.clone();
-        self.run_order(
-            order.handle,
-            Box::pin(async move {
-                server.decode_chunk(&order, &budget).await.map(|length| pb::DecodeChunkReply { length })
-            }),
-        )
-        .await
+        let handle = order.handle;
+        let work =
+            async move { Ok(pb::DecodeChunkReply { length: server.decode_chunk(&order, &budget).await? }) };
+        self.run_order(handle, Box::pin(work)).await
     }
 
     async fn read_description(

@@ -351,11 +351,8 @@ impl OverviewService {
         if self.context.node.membership().iter().any(|member| member.id == id) {
             self.meters.traffic.lock().record(Source::Master(id), report.totals.unwrap_or_default(), now);
             if !report.tasks.is_empty() {
-                self.meters.tasks.lock().record(
-                    format!("master {}", id.name()),
-                    std::mem::take(&mut report.tasks),
-                    now,
-                );
+                let name = format!("master {}", id.name());
+                self.meters.tasks.lock().record(name, std::mem::take(&mut report.tasks), now);
             }
             self.state.reports.lock().record(report, now);
         }

@@ -138,33 +138,21 @@ impl pb::registry_server::Registry for RegistryService {
             let known = cluster.servers.record_heartbeat(server, epoch, space, now);
             if known {
                 cluster.servers.set_knows_shards(server, request.knows_shards);
-                cluster.paces.add_pace_report(
-                    &cluster.servers,
-                    server,
-                    request.pace_period,
-                    &convert::parse_paces(&request),
-                );
+                let paces = convert::parse_paces(&request);
+                cluster.paces.add_pace_report(&cluster.servers, server, request.pace_period, &paces);
                 if let Some(freezes) = &request.freezes {
-                    cluster.paces.add_freeze_report(
-                        server,
-                        freezes.count,
-                        Duration::from_micros(freezes.total_us),
-                    );
+                    let total = Duration::from_micros(freezes.total_us);
+                    cluster.paces.add_freeze_report(server, freezes.count, total);
                 }
                 let in_use = request.extend.iter().take(HEARTBEAT_ENTRIES_MAX);
-                cluster.paces.note_written_chunks(
-                    &cluster.servers,
-                    in_use.map(|lease| ChunkHandle::from_raw(lease.handle)),
-                );
+                let handles = in_use.map(|lease| ChunkHandle::from_raw(lease.handle));
+                cluster.paces.note_written_chunks(&cluster.servers, handles);
             }
             (known, cluster.is_crowded(), cluster.is_very_crowded())
         });
         if known && !request.tasks.is_empty() {
-            self.meters.tasks.lock().record(
-                format!("chunkserver {server}"),
-                request.tasks.clone(),
-                self.context.moment(),
-            );
+            let name = format!("chunkserver {server}");
+            self.meters.tasks.lock().record(name, request.tasks.clone(), self.context.moment());
         }
         if let Some(totals) = request.traffic.filter(|_| known) {
             self.meters.traffic.lock().record(Source::Chunkserver(server), totals, self.context.moment());
@@ -439,13 +427,8 @@ impl RegistryService {
             if cluster.server(server).is_none() && row.address != *address && !had_time {
                 return Admission::Wait(row.address.clone());
             }
-            cluster.processes.admit_process(
-                &cluster.servers,
-                server,
-                convert::parse_boot_id(request),
-                address,
-                now,
-            )
+            let boot = convert::parse_boot_id(request);
+            cluster.processes.admit_process(&cluster.servers, server, boot, address, now)
         });
         admission_to_result(server, admission, address)
     }
