@@ -109,7 +109,7 @@ impl Config {
     pub(crate) fn validate(&self) -> Result<(), Cause> {
         if self.memory < MEMORY_BYTES_MIN {
             return Err(Cause::bad_argument(format!(
-                "{} bytes of memory are not enough: at least {MEMORY_BYTES_MIN} are needed",
+                "{} bytes of memory are not enough for the gateway: at least {MEMORY_BYTES_MIN} bytes are needed",
                 self.memory
             )));
         }

@@ -147,7 +147,7 @@ pub(crate) fn bucket_exists() -> S3Error {
 pub(crate) fn bucket_has_no_lock() -> S3Error {
     s3_error!(
         InvalidRequest,
-        "Bucket is missing Object Lock Configuration: create a bucket with x-amz-bucket-object-lock-enabled"
+        "Bucket is missing Object Lock Configuration: to use object locks, create a bucket with the header x-amz-bucket-object-lock-enabled"
     )
 }
 
@@ -168,8 +168,8 @@ pub(crate) fn no_such_key() -> S3Error {
 
 pub(crate) fn key_is_in_volume(volume: &str) -> S3Error {
     let text = format!(
-        "the key lies in {volume}, and this gateway can't write to a volume inside a bucket: use a gateway for which the volume is a bucket \
-         or holds the buckets (`gfs gateway --root`)"
+        "the key lies in {volume}, a metadata volume inside the bucket, and this gateway can't write to such a volume: use a gateway whose `--root` is the volume \
+         or the volume's parent directory"
     );
     custom_error("KeyIsInVolume", StatusCode::FORBIDDEN, text)
 }

@@ -125,11 +125,11 @@ impl HttpTarget {
     pub(crate) fn parse_trusting(url: &str, ca_pem: Option<&str>) -> Result<Self, PostError> {
         let address = Address::parse(url).ok_or_else(|| PostError {
             what: "the address is not a valid URL".to_owned(),
-            step: "write http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH",
+            step: "use the form http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH",
         })?;
         if address.scheme == "http" && ca_pem.is_some() {
             let what = "CA certificates can't be used with http://".to_owned();
-            return Err(PostError { what, step: "write https://, or leave them out" });
+            return Err(PostError { what, step: "use an https:// URL, or give no CA certificates" });
         }
         let roots = if address.scheme == "https" { trusted_roots(ca_pem)? } else { RootCertStore::empty() };
         Ok(Self { address, connector: connector_trusting(roots)? })
@@ -146,7 +146,7 @@ impl HttpTarget {
         let header = if token.contains(' ') { token.to_owned() } else { format!("Bearer {token}") };
         let header = HeaderValue::try_from(header).map_err(|_| PostError {
             what: "the token has a character that is not allowed in an HTTP header".to_owned(),
-            step: "write it as one line of text",
+            step: "write the token as one line of text",
         })?;
         Ok(Self { address: Address { authorization: Some(header), ..self.address }, ..self })
     }
@@ -307,7 +307,7 @@ fn trusted_roots(ca_pem: Option<&str>) -> Result<RootCertStore, PostError> {
             if let Some(file) = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()) {
                 std::fs::File::open(&file).map_err(|error| PostError {
                     what: format!("SSL_CERT_FILE {}: {error}", file.display()),
-                    step: "name a file with certificates in PEM",
+                    step: "set this variable to a readable file with certificates in PEM format",
                 })?;
             }
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);

@@ -100,7 +100,7 @@ pub async fn run(
         identity.user.as_ref().filter(|user| !matches!(user.kind, UserKind::Gateway | UserKind::Admin))
     {
         let what = format!(
-            "the token of {} can't read access keys: `gfs user add NAME --gateway` makes one for a gateway",
+            "the token of {} can't read access keys: use a gateway token, which `gfs user add NAME --gateway` creates",
             user.name
         );
         return Err(Cause::Denied { what }.into());

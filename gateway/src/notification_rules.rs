@@ -149,7 +149,7 @@ impl NotificationRule {
             if place.replace(value).is_some() {
                 return Err(s3_error!(
                     InvalidArgument,
-                    "a rule can have only one {name}: add a rule for each"
+                    "a rule can have only one {name}: add a separate rule for each {name}"
                 ));
             }
         }
@@ -183,7 +183,7 @@ fn parse_arn(arn: &str) -> S3Result<(String, String)> {
         }
         _ => Err(s3_error!(
             NotImplemented,
-            "the destination {} is not supported: events go only to {}, which an administrator makes with `gfs webhook add`",
+            "the destination {} is not supported: events go only to {}, where NAME is a webhook that an administrator has added with `gfs webhook add`",
             shown(arn),
             arn_of("NAME")
         )),

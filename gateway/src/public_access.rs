@@ -125,8 +125,8 @@ async fn find_lender(fs: &Gfs, target: Target<'_>) -> Result<Option<String>, Pol
     let user = known_users(fs).await?.into_iter().find(|user| user.uid == owner);
     user.map(|user| Some(user.name)).ok_or_else(|| {
         PolicyError::Malformed(format!(
-            "an Allow statement grants the permissions of the bucket's owner, but no user has the uid {owner}: \
-             `gfs user add NAME --uid {owner}` adds one, `gfs chown root {}` changes the owner",
+            "an Allow statement grants the permissions of the bucket's owner, but no user has the uid {owner}, which owns this bucket: \
+             add that user with `gfs user add NAME --uid {owner}`, or change the owner with `gfs chown root {}`",
             target.path
         ))
     })
@@ -145,7 +145,7 @@ async fn find_principals(fs: &Gfs, rules: &Policy) -> Result<BTreeMap<String, u3
             found.insert(name.clone(), user.uid);
         } else if access_keys::find_even_if_expired(fs, name).await?.is_none() {
             return Err(PolicyError::Malformed(format!(
-                "the principal {name:?} is neither a key nor a user: `gfs key list` and `gfs user list` show them"
+                "the principal {name:?} is neither a key nor a user: `gfs key list` shows the access keys, and `gfs user list` shows the users"
             )));
         }
     }
@@ -170,8 +170,8 @@ fn check_can_be_published(target: Target<'_>, old: Option<&BucketPolicy>) -> Res
     let off = if was_hidden { format!(" `gfs set {path} public=off`") } else { String::new() };
     let and = if chmod.is_empty() || off.is_empty() { "" } else { " and" };
     Err(PolicyError::Malformed(format!(
-        "the mode {:o} hides the bucket from other users, and so from the public: `gfs chmod 755 {path}` opens it to the public and to \
-         all users. To publish it only through S3, run{chmod}{and}{off} first",
+        "the mode {:o} hides the bucket from other users, so it can't be made public. To open it to the public and to \
+         all gfs users, run `gfs chmod 755 {path}`. To open it only to S3 clients, run{chmod}{and}{off}. Then try again",
         directory.mode
     )))
 }
@@ -239,7 +239,7 @@ pub async fn set(fs: &Gfs, bucket_path: &str, is_readable: bool) -> Result<(), P
     let target = Target { path: bucket_path, directory: &directory };
     if !directory.is_directory() || !crate::is_bucket_name(target.name()) {
         return Err(PolicyError::Malformed(format!(
-            "{bucket_path} can't be a bucket: only buckets can be public"
+            "{bucket_path} can't be a bucket, because it is not a directory with a valid bucket name: only buckets can be public"
         )));
     }
     let lender = match is_readable {

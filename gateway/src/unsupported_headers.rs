@@ -162,7 +162,7 @@ fn check_encryption_is_possible(headers: &HeaderMap) -> S3Result<()> {
     let kms_key = (algorithm == AES256).then_some("x-amz-server-side-encryption-aws-kms-key-id");
     let mut others = kms_key.into_iter().chain(["x-amz-server-side-encryption-customer-algorithm"]);
     match others.find(|name| headers.get(*name).is_some_and(|value| !value.is_empty())) {
-        Some(name) => Err(s3_error!(InvalidArgument, "{name} contradicts {ENCRYPTION}: leave it out")),
+        Some(name) => Err(s3_error!(InvalidArgument, "{name} contradicts {ENCRYPTION}: send only one")),
         None => Ok(()),
     }
 }
@@ -221,9 +221,9 @@ fn refusal_error(why: RefusalReason, name: &str) -> S3Error {
         ),
         Rights => s3_error!(
             AccessControlListNotSupported,
-            "The bucket does not allow ACLs: {name} is only accepted as `private` or `bucket-owner-full-control`, and \
-             as `public-read` for an object that is public anyway. \
-             `gfs set /BUCKET public=read` makes a bucket public, and a bucket policy a part of it"
+            "The bucket does not allow ACLs to change who has access. So {name} is only accepted as `private` or `bucket-owner-full-control`, or \
+             as `public-read` for an object that is already public. \
+             To make a whole bucket public, run `gfs set /BUCKET public=read`. To make only some objects public, use a bucket policy"
         ),
     }
 }

@@ -73,8 +73,8 @@ impl Disk {
             if content_of(&self.directory_of(other), other)? == Content::Used {
                 return Err(Error::unusable(
                     format!("this {}'s claim is bound to the disk of a {}", self.role.name(), other.name()),
-                    "keep that volume (reclaim policy Retain), delete the claim and this pod, and reserve the volume \
-                     for its own claim with `spec.claimRef`",
+                    "set the reclaim policy of that PersistentVolume to Retain, then delete the claim and this pod. Then set the volume's \
+                     `spec.claimRef` to the claim of the server whose data it holds",
                 ));
             }
         }

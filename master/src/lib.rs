@@ -82,7 +82,7 @@ pub async fn create(
     if identity::has_started(&config.data) {
         let dir = config.data.display();
         return Err(Error::bad_argument(format!(
-            "data directory {dir}: it belongs to a master already, so its cluster exists: start this master instead of creating the cluster again"
+            "data directory {dir}: it belongs to a master already, so a cluster exists: start that master instead of creating the cluster again"
         )));
     }
     let (config, start_mode) = check_and_make_node_config(config, &environment, &mut *listener).await?;
@@ -125,7 +125,7 @@ async fn check_and_make_node_config(
         && Group::ROOT.owns(member.id.raw())
     {
         let why = format!(
-            "it belongs to a master of the root group: give the master of the volume {} a directory of its own",
+            "it belongs to a master of the root group (the cluster's main masters): give the master of the volume {} a directory of its own",
             volume.path
         );
         return Err(identity::directory_error(&config.data, why));

@@ -114,7 +114,7 @@ impl FromPyObject<'_, '_> for Path {
     fn extract(object: Borrowed<'_, '_, PyAny>) -> PyResult<Self> {
         let text = object.extract::<PathBuf>()?.into_os_string().into_string();
         text.map(Self)
-            .map_err(|path| invalid_input(format!("{path:?} is not UTF-8, as paths of gfs must be")))
+            .map_err(|path| invalid_input(format!("{path:?} is not UTF-8: gfs paths must be UTF-8")))
     }
 }
 

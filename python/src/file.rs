@@ -209,7 +209,7 @@ impl File {
     fn finish(&mut self, py: Python<'_>) -> PyResult<Attributes> {
         self.flush(py)?;
         let new =
-            self.open()?.new.take().ok_or_else(|| PyValueError::new_err("the file is already stored"))?;
+            self.open()?.new.take().ok_or_else(|| PyValueError::new_err("the file is already finished"))?;
         block_on(py, new.finish()).map(Into::into)
     }
 

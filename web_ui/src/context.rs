@@ -38,7 +38,7 @@ pub(crate) fn is_reserved(path: &str) -> bool {
 }
 
 pub(crate) fn reserved_failure() -> Failure {
-    Failure::new(format!("{RESERVED} belongs to gfs itself, and the web UI leaves it alone."))
+    Failure::new(format!("{RESERVED} belongs to gfs itself, and can't be used in the web UI."))
 }
 
 /// Checks a path from the browser.

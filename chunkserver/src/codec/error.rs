@@ -8,7 +8,7 @@ pub enum CodecError {
     #[error("the chunk can't be erasure coded: {0}")]
     NotCodable(&'static str),
     /// Another shard may have an intact copy of the description.
-    #[error("the header or description of a shard is damaged")]
+    #[error("an erasure-coded shard has a damaged header or damaged metadata")]
     BadHeader,
     #[error("a shard has format {0}, which this release can't read: upgrade this chunkserver")]
     UnknownFormat(u32),

@@ -194,7 +194,7 @@ impl<'a, H: Handler> Guard<'a, H> {
         if mode != Mode::Closed {
             if self.is_misdirected {
                 return Err(io::Error::other(
-                    "the connection is meant for another server: the caller has an outdated address for that server",
+                    "this chunkserver is not the server that the caller wanted to reach: the caller has an outdated address for that server",
                 ));
             }
             if mode == Mode::Prepared {

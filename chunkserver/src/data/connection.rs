@@ -316,7 +316,7 @@ impl<H: Handler> DataPlane<H> {
             plan = self.plan_read(frame, &request).await?;
         }
         let plan = plan.ok_or_else(|| {
-            Error::internal("a checksum-verified read produced no data to send to the client")
+            Error::internal("the chunkserver read and verified the requested bytes, but then had no data to send to the client; this is a bug in gfs")
         })?;
         fault::try_reach("data::before_read_answer").await?;
         Ok(Answer::for_read(frame.head.request, &request, plan).with_permits(held))

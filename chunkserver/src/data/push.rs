@@ -45,12 +45,12 @@ impl Push {
     pub(super) fn parse(frame: &Frame) -> Result<Self> {
         let meta: pb::PushMeta = frame.meta()?;
         let data = DataId::from_slice(&meta.data_id)
-            .ok_or_else(|| Error::bad_argument("the request to push data has no valid data id"))?;
+            .ok_or_else(|| Error::bad_argument("an upload of data has no valid id (a bug in the sender)"))?;
         if meta.chain.len() >= REPLICATION_MAX as usize {
-            return Err(Error::bad_argument("the request to push data names too many servers"));
+            return Err(Error::bad_argument("an upload names more chunkservers than a chunk may have"));
         }
         if frame.head.length == 0 {
-            return Err(Error::bad_argument("the request to push data is empty"));
+            return Err(Error::bad_argument("an upload contains no data; this is a bug in the sender"));
         }
         Ok(Self { frame: frame.clone(), data, chain: meta.chain })
     }
@@ -198,7 +198,7 @@ fn check_push_answer(answer: &Frame) -> Result<()> {
     if answer.head.kind == Kind::Done {
         Ok(())
     } else {
-        Err(Error::internal("the next chunkserver sent an unexpected response to forwarded data"))
+        Err(Error::internal("the chunkserver to which the data was forwarded sent an unexpected response"))
     }
 }
 

@@ -131,7 +131,8 @@ pub(super) fn parse_write(frame: &Frame) -> Result<WriteRequest> {
     let Head { kind, handle, version, offset, .. } = frame.head;
     let meta: pb::WriteMeta = frame.meta()?;
     let data = parse_data_id(&meta.data_id)?;
-    let request = meta.request.ok_or_else(|| Error::bad_argument("the request has no request id"))?;
+    let request =
+        meta.request.ok_or_else(|| Error::bad_argument("the request has no id (a bug in the sender)"))?;
     let kind = match meta.length {
         _ if kind == Kind::Append => pb::MutationKind::Append,
         0 => pb::MutationKind::Sync,
@@ -240,7 +241,8 @@ pub(super) fn awaited_length(frame: &Frame) -> Option<u32> {
 /// The id of the request that a client asks about.
 pub(super) fn parse_outcome_request(frame: &Frame) -> Result<RequestId> {
     let meta: pb::WriteMeta = frame.meta()?;
-    let request = meta.request.ok_or_else(|| Error::bad_argument("the request has no request id"))?;
+    let request =
+        meta.request.ok_or_else(|| Error::bad_argument("the request has no id (a bug in the sender)"))?;
     Ok(request.into())
 }
 

@@ -95,12 +95,12 @@ impl Groups {
         // for ever.
         if volume.has_newer_access.load(Ordering::Relaxed) {
             return Err(Error::unavailable(
-                "can't fetch the cluster's changed security settings: the masters (of the root group, if there are volumes) do not answer",
+                "can't fetch the cluster's changed security settings, because the cluster's main group of masters does not answer",
             ));
         }
         if root.gate.mode() == Mode::Closed && root.gate.pass_check().is_none() {
             return Err(Error::unavailable(
-                "can't fetch the key that verifies clients' chunk access tokens: the masters (of the root group, if there are volumes) do not answer",
+                "can't fetch the key that verifies clients' chunk access tokens, because the cluster's main group of masters does not answer",
             ));
         }
         Ok(())

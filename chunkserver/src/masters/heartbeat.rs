@@ -440,7 +440,7 @@ impl MasterConnection {
     fn handle_register_reply(&self, epoch: Epoch, reply: pb::RegisterReply) -> Result<()> {
         let cluster = ClusterId::from_hex(&reply.cluster);
         let cluster = cluster
-            .ok_or_else(|| Error::unavailable("the answer to the registration has no valid cluster id"))?;
+            .ok_or_else(|| Error::unavailable("the master's registration reply has no valid cluster id"))?;
         if reply.server == 0 {
             return Err(Error::unavailable("this master has not assigned an id to this chunkserver yet"));
         }

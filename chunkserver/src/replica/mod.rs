@@ -232,7 +232,7 @@ impl Replica {
     ) -> Result<Participation, Error> {
         if grant.members.iter().all(|member| member.server != us) || grant.primary().is_none() {
             return Err(Error::bad_argument(format!(
-                "the master's list of replicas for chunk {handle} lacks this chunkserver or names no primary replica"
+                "the master sent an invalid list of replicas for chunk {handle}: the list does not include this chunkserver, or it names no primary replica"
             )));
         }
         match held {

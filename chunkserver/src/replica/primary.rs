@@ -181,7 +181,7 @@ impl Primary {
         // forgotten. A delayed duplicate must be refused, not executed as a new request.
         if recorded.given_up {
             return Err(Error::bad_argument(format!(
-                "request {id} was given up by its client, which no longer waits for it, so it is not executed"
+                "request {id} is refused, because its client has already given up waiting for it"
             )));
         }
         // Guard ids_not_content: request ids are stored with the content, so this primary also knows the
@@ -211,7 +211,7 @@ impl Primary {
         if !self.failed.is_empty() {
             let undecided = || Error::Busy {
                 what: format!(
-                    "a write to another replica of chunk {handle} has failed, so the chunk's primary replica"
+                    "a write to one replica has failed, and new writes must wait until the replicas are synchronized again, so chunk {handle}"
                 ),
             };
             return Err(self.certain_failure_error(handle).unwrap_or_else(undecided));
@@ -238,9 +238,7 @@ impl Primary {
             // the next chunk.
             MutationKind::Write if room => Ok(Decision::Ordered(order(kind, offset, Some(id)))),
             MutationKind::Write => Err(Error::Busy {
-                what: format!(
-                    "chunk {handle} has received more recent writes than it can keep track of, so it"
-                ),
+                what: format!("the list of recent writes to chunk {handle} is full, so the chunk"),
             }),
             MutationKind::Append if length > record_max => {
                 Err(Error::TooLarge { what: "record".into(), size: length.into(), limit: record_max.into() })

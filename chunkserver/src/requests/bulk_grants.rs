@@ -46,7 +46,9 @@ impl Chunkserver {
         let parts = match order.role() {
             pb::BulkRole::Base => {
                 let joiner = Uuid::from_slice(&order.joiner_uuid);
-                let joiner = joiner.ok_or_else(|| Error::bad_argument("a uuid must have 16 bytes"))?;
+                let joiner = joiner.ok_or_else(|| {
+                    Error::bad_argument("the request contains a uuid that is not 16 bytes long")
+                })?;
                 for_each_grant(&grants, |grant| self.keep_replica(grant, joiner, &order.members))
             }
             pb::BulkRole::Joiner => {
@@ -63,7 +65,7 @@ impl Chunkserver {
             }),
             pb::BulkRole::Unspecified => {
                 return Err(Error::bad_argument(
-                    "the master's request does not say which role this chunkserver has for the chunks, such as keeping or copying them",
+                    "the master's request does not say whether this chunkserver should keep its replicas or copy them from another server; this is a bug in the sender",
                 ));
             }
         };
@@ -84,7 +86,9 @@ impl Chunkserver {
 
     fn parse_bulk_grants(&self, grants: &[pb::BulkGrant]) -> Result<Vec<BulkGrant>> {
         if grants.len() > BULK_GRANTS_MAX {
-            return Err(Error::bad_argument(format!("one request assigns at most {BULK_GRANTS_MAX} chunks")));
+            return Err(Error::bad_argument(format!(
+                "one request may name at most {BULK_GRANTS_MAX} chunks"
+            )));
         }
         let parse = |grant: &pb::BulkGrant| {
             let handle = parse_chunk_handle(grant.handle)?;
@@ -125,8 +129,10 @@ impl Chunkserver {
     }
 
     async fn fetch_kept(&self, order: &pb::TakePartRequest) -> Result<BTreeMap<u64, pb::KeptContent>> {
-        let source =
-            order.source.as_ref().ok_or_else(|| Error::bad_argument("no server to copy from is given"))?;
+        let source = order
+            .source
+            .as_ref()
+            .ok_or_else(|| Error::bad_argument("the copy request names no source server"))?;
         let (cluster, grants) = (self.identity()?.0.to_string(), order.grants.clone());
         let request = pb::FetchKeptRequest { cluster, server: source.server, grants };
         let mut client = self.peer_client(&Peer::from(source))?.bulk_grants();

@@ -191,7 +191,7 @@ impl Chunkserver {
         let handle = ChunkHandle::from_raw(order.handle);
         let request = meta.request.map(RequestId::from).filter(|id| id.client < FIRST_RESERVED_CLIENT);
         let (Some(request), Some(data)) = (request, DataId::from_slice(&meta.data_id)) else {
-            return Err(Error::bad_argument("the append lacks its request id or the id of its data"));
+            return Err(Error::bad_argument("an append request lacks its own id or the id of its data"));
         };
         let data = pushed.take(handle, data)?.bytes;
         let offset = self.store.state(handle).map_err(|error| self.to_wire_error(&error))?.length;

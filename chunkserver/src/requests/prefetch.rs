@@ -41,7 +41,8 @@ impl Chunkserver {
         self.check_order_and_note_term(request.head)?;
         let chunk = self.chunk_for_request(ChunkHandle::from_raw(request.handle))?;
         let readers: Option<_> = request.reader_uuids.iter().map(|uuid| Uuid::from_slice(uuid)).collect();
-        *chunk.offered_to.lock() = readers.ok_or_else(|| Error::bad_argument("a uuid must have 16 bytes"))?;
+        *chunk.offered_to.lock() = readers
+            .ok_or_else(|| Error::bad_argument("the request contains a uuid that is not 16 bytes long"))?;
         let offer = self.environment.random.bits64() | 1;
         let length = chunk.with_state_inline(|state| {
             let replica = state.replica(chunk.handle)?;
@@ -73,8 +74,10 @@ impl Chunkserver {
     pub(crate) async fn prefetch(&self, order: pb::PrefetchRequest) -> Result<pb::PrefetchReply> {
         self.check_order_and_note_term(order.head.clone())?;
         let handle = super::grant::parse_chunk_handle(order.handle)?;
-        let source =
-            order.source.as_ref().ok_or_else(|| Error::bad_argument("no server to copy from is given"))?;
+        let source = order
+            .source
+            .as_ref()
+            .ok_or_else(|| Error::bad_argument("the copy request names no source server"))?;
         let outline = Outline::new(order.outline.clone(), whole_blocks(order.length));
         let relatives: Vec<_> = order.relatives.iter().copied().map(ChunkHandle::from_raw).collect();
         let prefetched =

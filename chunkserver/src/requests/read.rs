@@ -77,7 +77,7 @@ impl Chunkserver {
         }
         Err(Error::Busy {
             what: format!(
-                "the requested bytes of chunk {} are still being written, so the chunk",
+                "the requested bytes can't be read yet, because they are still being written: chunk {}",
                 chunk.handle
             ),
         })
@@ -185,7 +185,7 @@ impl Chunkserver {
     pub(super) fn plan_fetch(&self, request: &ReadRequest, end: ChunkPosition) -> Result<ReadPlan> {
         let parts = self.plan_parts(&ReadRequest { verify: true, ..*request })?;
         let parts = parts.ok_or_else(|| {
-            Error::internal("a checksum-verified read produced no data to send to the client")
+            Error::internal("the chunkserver read and verified the requested bytes, but then had no data to send to the client; this is a bug in gfs")
         })?;
         Ok(ReadPlan { committed_length: end.length, sealed: end.sealed, parts })
     }

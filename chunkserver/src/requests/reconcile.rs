@@ -227,7 +227,7 @@ impl Chunkserver {
                 return Err(Error::Unreadable {
                     handle,
                     block,
-                    cause: "no other replica is known to have the same content in this block".into(),
+                    cause: "no other replica is known to hold the same data, so the block can't be copied from one".into(),
                 });
             }
             fault::try_reach("reconcile::agreed").await?;
@@ -434,8 +434,9 @@ impl Chunkserver {
         };
         let work = tokio::spawn(gfs_proto::trace::inherit(work.in_current_span()));
         let done = async {
-            work.await
-                .unwrap_or_else(|_| Err(Error::unavailable("the task that syncs the replica was aborted")))
+            work.await.unwrap_or_else(|_| {
+                Err(Error::unavailable("the resynchronization of the replica was aborted"))
+            })
         };
         self.wait_unless_disk_hangs(handle, done).await
     }
@@ -457,7 +458,7 @@ impl Chunkserver {
             if state.adopting >= Some(version) {
                 return Err(Error::Busy {
                     what: format!(
-                        "the replica of chunk {} is being resynchronized with the other replicas, so it",
+                        "the replica of chunk {}, which is being resynchronized with the other replicas,",
                         chunk.handle
                     ),
                 });

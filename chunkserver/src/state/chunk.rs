@@ -109,7 +109,7 @@ impl Chunk {
             Some(known) if known.uuids.is_empty() || known.uuids.contains(&server) => Ok(()),
             Some(_) => Err(Error::Denied {
                 what: format!(
-                    "the chunkserver that sent this request holds no current replica of chunk {handle}"
+                    "the request came from a chunkserver that holds no current replica of chunk {handle}"
                 ),
             }),
             None => Err(Error::NotPrimary { handle, version }),

@@ -46,7 +46,7 @@ impl CopiesInProgress {
             Ok(CopyInProgress(self, copy))
         } else {
             Err(Error::Busy {
-                what: format!("chunk {copy} is already being created as a copy of another chunk, so it"),
+                what: format!("chunk {copy}, which another request is already creating as a copy,"),
             })
         }
     }

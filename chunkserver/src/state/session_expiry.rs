@@ -112,7 +112,8 @@ struct RoundResult {
 
 async fn run_expiry_round(server: &Arc<Chunkserver>, after: ClientId) -> Result<RoundResult> {
     fault::try_reach("expiry::before_round").await?;
-    let mut leader = server.leader.client().ok_or_else(|| Error::unavailable("no leader is known"))?;
+    let mut leader =
+        server.leader.client().ok_or_else(|| Error::unavailable("the leading master is unknown"))?;
     let (store, handles) = (server.store.clone(), server.handles());
     let after = after.max(ClientId::from_raw(server.group.ids().start.saturating_sub(1)));
     let list = move || store.clients_with_requests(handles, after, CLIENTS_MAX);

@@ -196,7 +196,7 @@ impl Log {
             self.shared.check_running(&queue)?;
             if self.inline_writer.is_some() && queue.entries.is_empty() {
                 return Err(Error::Busy {
-                    what: "a write that is being waited for has not reached the write-ahead log, so the log",
+                    what: "a write can't be saved to disk yet, because the chunkserver's write-ahead log",
                 });
             }
             self.wait_or_write(&self.shared.progress, &mut queue)?;
@@ -394,7 +394,7 @@ impl Writer {
             }
             if self.inline {
                 return Err(Error::Busy {
-                    what: "the chunkserver's write-ahead log has no free segment file, so it",
+                    what: "no file is free for new records, so the chunkserver's write-ahead log",
                 });
             }
             self.shared.work.wait(&mut queue);

@@ -159,7 +159,7 @@ impl Store {
         let mut identities = self.inner.identities.lock();
         for (index, identity) in &*identities {
             if let Some(own) = identity.cluster.filter(|own| *own != cluster) {
-                let reason = format!("belongs to cluster {own}");
+                let reason = format!("this data directory belongs to another cluster, with the id {own}");
                 return Err(Error::WrongDirectory { disk: self.inner.disks[*index].name(), reason });
             }
         }

@@ -105,7 +105,7 @@ pub(crate) fn parse_log_format(text: &str) -> Result<LogFormat, String> {
     match text.trim().to_ascii_lowercase().as_str() {
         "text" => Ok(LogFormat::Text),
         "json" => Ok(LogFormat::Json),
-        _ => Err("write text or json; the variable RUST_LOG and `gfs log` set the level".to_owned()),
+        _ => Err("write text or json; to set the log level, use RUST_LOG or `gfs log`".to_owned()),
     }
 }
 

@@ -108,7 +108,7 @@ fn parse_handle(text: &str) -> Result<u64, String> {
     text.strip_prefix('c')
         .unwrap_or(text)
         .parse()
-        .map_err(|_| "write a handle as `gfs chunks` shows it, such as c17".to_owned())
+        .map_err(|_| "write a chunk id as `gfs chunks` shows it, such as c17".to_owned())
 }
 
 fn parse_moment(text: &str) -> Result<SystemTime, String> {
@@ -117,7 +117,7 @@ fn parse_moment(text: &str) -> Result<SystemTime, String> {
         Ok(age) => now.checked_sub(age),
         Err(_) => parse_date(text)?.to_time(now),
     };
-    moment.ok_or_else(|| "write a date such as '2026-11-22 11:07:13', or a time such as 5min".to_owned())
+    moment.ok_or_else(|| "write a date such as '2026-11-22 11:07:13', or an age such as 5min".to_owned())
 }
 
 #[derive(Subcommand, Debug)]

@@ -33,7 +33,7 @@ pub(crate) struct Top {
 fn parse_interval(text: &str) -> Result<Duration, String> {
     match parse_timeout(text) {
         Err(_) if text.trim() == "0" || parse_duration(text).is_ok() => {
-            Err("the interval must be greater than 0: write 1s, which is how often the leader renews its overview"
+            Err("the interval must be greater than 0: write 1s or more (the leading master updates the status once a second)"
                 .to_owned())
         }
         parsed => parsed,

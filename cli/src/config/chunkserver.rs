@@ -53,7 +53,7 @@ pub(crate) fn chunkserver_settings(
     if let Some(bytes) = flags.buffer {
         if bytes < PAYLOAD_BYTES_MAX.into() {
             return Err(usage_error(format!(
-                "--buffer {bytes} is too small: it must hold one write of {}; the usual size is 128MiB",
+                "--buffer {bytes} is too small: the buffer must have room for one write, which can be as large as {}; the usual size is 128MiB",
                 show_bytes(PAYLOAD_BYTES_MAX.into())
             )));
         }
@@ -73,7 +73,7 @@ fn resolve_data_directories(typed: &[PathBuf]) -> Result<Vec<PathBuf>> {
         if !known.insert(real) {
             let name = directory.display();
             return Err(usage_error(format!(
-                "--data has the directory {name} twice: give one for each disk"
+                "--data has the directory {name} twice: list each directory only once, one for each disk"
             )));
         }
         directories.push(directory);

@@ -77,7 +77,7 @@ fn certificate_source(
             let names = parse_https_names(names).map_err(|why| usage_error(format!("--tls-names: {why}")))?;
             Ok(Some(CertificateSource::Cluster { names }))
         }
-        _ if !names.is_empty() => Err(usage_error("give either tls-names, or tls-cert and tls-key")),
+        _ if !names.is_empty() => Err(usage_error("tls-names can't be combined with tls-cert or tls-key")),
         (None, Some(_)) => Err(usage_error("--tls-key needs --tls-cert FILE, the certificate of this key")),
         (Some(chain), key) => {
             let key = local_path::resolve(key.as_ref().unwrap_or(&chain))?;

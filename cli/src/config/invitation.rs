@@ -29,7 +29,7 @@ pub(crate) fn source(invited: Option<&Path>, data: &[PathBuf]) -> Result<Invitat
     let text = tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(asking))?;
     if text.is_empty() {
         return Err(usage_error(
-            "--invited got no invitation: give what `gfs invite` prints, or --invited FILE",
+            "--invited got no invitation: paste the text that `gfs invite` prints, or save that text in a file and use --invited FILE",
         ));
     }
     Ok(InvitationSource::Given(Invitation::parse(&text)?))

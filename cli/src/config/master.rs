@@ -38,7 +38,7 @@ pub(crate) fn master_settings(
         Some(path) => begin_volume(top, path, &flags, &data)?,
         None if has_bootstrap_flag && has_join_flag => {
             return Err(usage_error(
-                "a master makes a new cluster (--bootstrap) or joins one (--join), not both; for a volume, add --volume PATH",
+                "--bootstrap (make a new cluster) and --join (join an existing one) can't be combined: give only one of them, or add --volume PATH if this master is for a metadata volume",
             ));
         }
         None => {
@@ -89,8 +89,8 @@ fn begin_root_group(flags: &args::Master, data: &Path) -> Result<MasterConfig> {
         (false, false) => Start::Join(address::parse_list("--join", &join)?),
         (false, true) => {
             return Err(usage_error(format!(
-                "{} is empty{}: if its disk is not mounted, mount it; to join a cluster, add --invited, or --join \
-                 HOST:PORT,.. if it is unsecured; to make a new one, run `gfs master create` first",
+                "{} is empty{}: if its disk is not mounted, mount it. To join a secured cluster, add --invited; to join an unsecured one, add --join \
+                 HOST:PORT,.. instead. To make a new cluster, run `gfs master create` first",
                 data.display(),
                 invitation::describe_missing_file(&invitation)
             )));
@@ -123,7 +123,7 @@ fn begin_volume(
         None if has_started => Vec::new(),
         None => {
             return Err(usage_error(format!(
-                "a volume needs the addresses of its root group{}: add --invited, or --masters HOST:PORT,.. if the cluster is unsecured",
+                "the master of a volume needs the addresses of the cluster's main group of masters{}: add --invited, or --masters HOST:PORT,.. if the cluster is unsecured",
                 invitation::describe_missing_file(&invitation)
             )));
         }

@@ -145,7 +145,7 @@ impl SettingsFile {
             } else if !ProgramKind::ALL.iter().any(|other| other.section() == name) {
                 let sections = ProgramKind::ALL.map(ProgramKind::section).join(", ");
                 let what = format!(
-                    "there is no section {name}, only {sections}; most settings files need no section at all"
+                    "there is no section {name}: the valid sections are {sections}; most settings files need no section at all"
                 );
                 return Err(file.error_at_line(line, &what));
             }
@@ -170,7 +170,7 @@ impl SettingsFile {
             None => value_as_text(value).map(|text| vec![text]),
         };
         let Some(texts) = texts else {
-            let what = format!("{key}: write a text, a number or a list of texts");
+            let what = format!("{key}: write a text in quotes, a number or a list of texts");
             return Err(self.error_at_line(line, &what));
         };
         let setting = SettingValue { texts, is_list: value.is_array(), line };
@@ -210,7 +210,7 @@ impl SettingsFile {
             let one = self.take(key, |setting| {
                 let matches = command.try_get_matches_from_mut(setting.as_arguments(key, &flag)?);
                 let parsed = matches.and_then(|matches| T::from_arg_matches(&matches));
-                parsed.map_err(|error| error.source().map_or("write a value".to_owned(), ToString::to_string))
+                parsed.map_err(|error| error.source().map_or("needs a value".to_owned(), ToString::to_string))
             })?;
             all = all.over(one.unwrap_or_default());
         }

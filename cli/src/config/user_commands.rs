@@ -39,7 +39,7 @@ impl CommandSettings {
         if settings.masters.is_empty() {
             return Err(usage_error(
                 "no masters given: add --masters HOST:PORT,.. or set GFS_MASTERS (`gfs dev` prints the line to paste); for a \
-                 secured cluster, `gfs login` is enough",
+                 secured cluster, run `gfs login` instead",
             ));
         }
         Ok(settings)

@@ -35,7 +35,7 @@ pub(crate) fn addresses(data: &Path, given: &[String]) -> Result<Vec<String>> {
     }
     let own = identity::last_address(data).map(|address| vec![address]);
     own.ok_or_else(|| {
-        usage_error(format!("{shown} does not say where its master listens: add --masters HOST:PORT"))
+        usage_error(format!("{shown} does not record its master's address: add --masters HOST:PORT"))
     })
 }
 

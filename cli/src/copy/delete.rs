@@ -244,7 +244,7 @@ impl Visit<'_> {
         if let Some(source) = successor.filter(|_| is_postponed) {
             ensure!(
                 is_all,
-                "the target has a directory with this name, which can't be replaced because it contains excluded entries: remove it"
+                "the target has a directory with this name, which can't be replaced because it contains entries that your patterns exclude: remove that directory from the target"
             );
             run.postponed
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1))

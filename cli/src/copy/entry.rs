@@ -156,7 +156,7 @@ impl Run {
         let source = &pair.source.attributes;
         ensure!(
             !source.is_symlink() || !source.target.is_empty(),
-            "the target of the symbolic link is not UTF-8: change it"
+            "the target of the symbolic link is not UTF-8, so the link can't be copied: change the link's target"
         );
         let mut wanted = self.unless_stopped(self.policy.new_entry(pair)).await?;
         if pair.is_exposed && !source.is_symlink() && wanted.close() {

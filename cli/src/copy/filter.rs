@@ -66,13 +66,15 @@ impl Filter {
 impl Rule {
     fn parse(effect: Effect, text: &str) -> Result<Self, String> {
         if text.starts_with("+ ") || text.starts_with("- ") || text == "!" || text.contains("[:") {
-            return Err("filter rules and named classes are not supported: use *, ? and [a-z]".to_owned());
+            return Err("rsync's filter rules (`+ `, `- `, `!`) and classes such as [:alpha:] are not supported: use plain patterns with *, ? and [a-z]".to_owned());
         }
         // A backslash escapes only in a pattern that has wildcards.
         let backslash = if text.contains(['*', '?', '[']) { "\\" } else { "\\\\" };
         let parse_name = |name: &str| match name {
             "**" => Ok(None),
-            "" | "." | ".." => Err("write a name, or /PATH for a path from the top of the source".to_owned()),
+            "" | "." | ".." => {
+                Err("a pattern can't be empty, or contain `//`, or have `.` or `..` as a name".to_owned())
+            }
             _ if name.contains("**") => {
                 Err("** must stand alone between slashes, as in logs/**/old".to_owned())
             }

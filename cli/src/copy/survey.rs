@@ -158,7 +158,7 @@ impl Survey {
             return Ok(());
         }
         let what = format!(
-            "nothing was deleted or copied: the source lacks {extra} of the target's {} {unit}",
+            "nothing was deleted or copied, because this run would delete most of the target: the source lacks {extra} of the target's {} {unit}",
             kept + extra
         );
         Err(error_with_advice(

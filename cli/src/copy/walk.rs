@@ -127,7 +127,7 @@ pub(super) async fn start_below<T: Send + 'static>(
 pub(super) async fn open_within(tops: &Tops, place: &Place, entry: &Entry) -> Result<Directory> {
     ensure!(
         place.path.iter().count() < PATH_DEPTH_MAX,
-        "the tree has {PATH_DEPTH_MAX} levels or more: leave the deepest out"
+        "the tree has {PATH_DEPTH_MAX} levels or more, which is too deep to copy: exclude the deepest directories"
     );
     let (directory, identity) = entry.open_and_identify().await?;
     if tops.identities.contains(&identity) { Err(anyhow::Error::new(Overlap)) } else { Ok(directory) }
@@ -277,7 +277,7 @@ impl Run {
         let Some(obstacle) = pair.present.take_if(|present| present.is_directory()) else { return Ok(true) };
         ensure!(
             !self.settings.filter.excludes(&pair.place.path, true),
-            "the target has an excluded directory with this name: remove it"
+            "the target has an excluded directory with this name, which blocks the copy: remove that directory from the target"
         );
         let may_change = self.may_change().await?;
         let deletes_first = self.settings.deletion.map(|deletion| deletion.comes_first);
@@ -296,7 +296,7 @@ impl Run {
                 anyhow::bail!("the target has a directory with this name that can't be deleted: remove it")
             }
             None => {
-                let what = "the target has a directory with this name: --delete replaces it";
+                let what = "the target has a directory with this name: add --delete to replace it";
                 return Err(error_with_advice(exit::EXISTS, what, ""));
             }
         };

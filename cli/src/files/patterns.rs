@@ -90,7 +90,7 @@ fn no_match_error(argument: &str) -> anyhow::Error {
 }
 
 fn literal_brackets_error(argument: &str) -> anyhow::Error {
-    let step = "brackets alone are not wildcards here; `gfs ls` with the same argument lists what they match";
+    let step = "this command treats brackets as wildcards only if the path also has a * or ?; `gfs ls` with the same argument lists the files that the brackets would match";
     error_with_advice(exit::NOT_FOUND, format!("{argument}: not found"), step)
 }
 
@@ -213,7 +213,7 @@ fn check_match_limit(count: usize) -> Result<()> {
         return Ok(());
     }
     Err(usage_error(format!(
-        "the pattern matches more than {MATCHES_MAX} paths: use several that match fewer"
+        "the pattern matches more than {MATCHES_MAX} paths: split it into several narrower patterns"
     )))
 }
 

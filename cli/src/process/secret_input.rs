@@ -22,8 +22,8 @@ pub(crate) fn refuse_secret_arguments(arguments: &[OsString]) -> Result<()> {
     let mut values = arguments.iter().filter_map(|argument| argument.to_str()?.rsplit('=').next());
     if values.any(|value| Token::parse(value).is_ok() || Invitation::parse(value).is_ok()) {
         return Err(usage_error(
-            "other users can see the arguments of a command: leave the token or invitation out, and paste it when \
-             `gfs login` or --invited asks for it, or give the name of a file that has it",
+            "don't put a token or an invitation on the command line, where other users can see it. Paste it when \
+             `gfs login` or --invited asks for it, or give the name of a file that contains it",
         ));
     }
     Ok(())

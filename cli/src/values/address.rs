@@ -44,7 +44,7 @@ pub(crate) fn parse_reachable(flag: &str, text: &str) -> Result<String> {
     let has_no_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse() == Ok(0_u16));
     if is_wildcard(&address) || has_no_port {
         return Err(usage_error(format!(
-            "{flag} {address}: other servers can't connect to this address; give the HOST:PORT of this server"
+            "{flag} {address}: other servers can't connect to a wildcard address or to port 0; give the HOST:PORT at which they reach this server"
         )));
     }
     Ok(address)
@@ -54,7 +54,7 @@ pub(crate) fn parse_reachable(flag: &str, text: &str) -> Result<String> {
 pub(crate) fn require_advertise_if_wildcard(listen: &str, bound: &str) -> Result<()> {
     if is_wildcard(bound) {
         return Err(usage_error(format!(
-            "--listen {listen} means every address of this machine: add --advertise HOST:PORT with the one that other \
+            "--listen {listen} means every address of this machine: add --advertise HOST:PORT with the address that other \
              servers connect to"
         )));
     }

@@ -52,7 +52,7 @@ pub(crate) fn parse_date(text: &str) -> Result<TimeArgument, String> {
     date.map(TimeArgument::At).ok_or_else(|| {
         format!(
             "{text:?} is not a date from 1678 to 2262: write 2026-12-31, '2026-12-31 23:59:59', \
-             2026-12-31T23:59:59+01:00, @ and seconds since 1970, or 3d for three days ago"
+             2026-12-31T23:59:59+01:00, @SECONDS (since 1970), or 3d for three days ago"
         )
     })
 }

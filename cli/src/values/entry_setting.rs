@@ -75,7 +75,7 @@ impl Setting {
             "versions" => parse_versioning(value).map(Self::Versions),
             "lock" if value.trim().eq_ignore_ascii_case("on") => Ok(Self::Lock),
             "lock" => Err(format!(
-                "{value:?} is not valid: write lock=on, and retention=compliance:30d or retention=none for new files. \
+                "{value:?} is not valid: write lock=on. To set the retention of new files, add retention=compliance:30d or retention=none. \
                  A lock can't be turned off"
             )),
             "retention" => parse_value(value, "none", parse_default_retention).map(Self::Retention),

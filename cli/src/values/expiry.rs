@@ -32,7 +32,7 @@ impl Expiry {
                 Err(format!("{text:?} is in the past: write a later date, or a time such as 90d"))
             }
             Some(date) if date <= now + LIFETIME_MAX => Ok(Self { date: Some(date) }),
-            Some(_) | None => Err(format!("{text:?} is more than 100 years in the future: write never")),
+            Some(_) | None => Err(format!("{text:?} is over 100 years away: write `never` for no expiry")),
         }
     }
 }

@@ -36,7 +36,7 @@ pub(crate) fn resolve(typed: &Path) -> Result<PathBuf> {
 pub(crate) fn resolve_directory(typed: &Path) -> Result<PathBuf> {
     let path = resolve(typed)?;
     match path.ancestors().find(|above| above.exists() && !above.is_dir()) {
-        Some(file) => Err(usage_error(format!("{} is not a directory: choose another one", file.display()))),
+        Some(file) => Err(usage_error(format!("{} is not a directory: choose another path", file.display()))),
         None => Ok(path),
     }
 }
@@ -57,7 +57,7 @@ fn expand_variables(text: &str, variable: impl Fn(&str) -> Option<String>) -> Re
     if let Some(below) = rest.strip_prefix('~') {
         if !below.is_empty() && !below.starts_with('/') {
             let home = rest.split('/').next().unwrap_or(rest);
-            return Err(format!("{text}: write the whole path instead of {home}"));
+            return Err(format!("{text}: write the whole path instead of {home}, which gfs can't expand"));
         }
         (path, rest) = (value("HOME")?, below);
     }

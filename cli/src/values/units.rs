@@ -24,7 +24,7 @@ pub(crate) fn parse_call_log_size(text: &str) -> Result<u64, String> {
     let is_valid = |bytes: &u64| *bytes == 0 || *bytes >= gfs_proto::call_log::SIZE_MIN;
     Some(parse_bytes(text)?)
         .filter(is_valid)
-        .ok_or_else(|| "write at least 10MiB, or 0 for no log".to_owned())
+        .ok_or_else(|| "the size must be at least 10MiB, or 0 to turn the log off".to_owned())
 }
 
 /// The unit is not case-sensitive.
@@ -93,7 +93,7 @@ pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
         parse_duration(text)?
     };
     if time.is_zero() {
-        return Err("the timeout can't be 0: write 30s, or 1d to wait for as long as it takes".to_owned());
+        return Err("the timeout can't be 0: write 30s, for example, or 1d for a long wait".to_owned());
     }
     Ok(time)
 }

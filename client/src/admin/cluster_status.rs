@@ -347,7 +347,7 @@ impl MasterGroup {
             (Some(version), Some(_)) if hold => Ok(version),
             (_, Some(error)) => Err(error),
             (None, None) => Err(Error::NotUpgraded {
-                what: "all masters run a release that is too old to hold the cluster version at its current value: upgrade one master, then try again"
+                what: "the cluster version can't be held (kept from rising), because all masters run a release that is too old for that: upgrade one master, then try again"
                     .to_owned(),
             }),
         }

@@ -300,7 +300,7 @@ impl Lease {
             .map(Server::to_peer)
             .ok_or_else(|| {
                 Error::internal(
-                    "a master named a primary server for a chunk that is not among the chunk's replicas",
+                    "a master's answer is inconsistent: the server that it named as a chunk's primary holds no replica of that chunk",
                 )
             })?;
         let handle = ChunkHandle::from_raw(lease.handle);

@@ -303,7 +303,7 @@ async fn read_from_one_replica(
                 Error::Unreadable {
                     handle: *handle,
                     block: *block,
-                    cause: "the block is damaged on the replicas that could be read, and a server with another replica is down".into(),
+                    cause: "the block is damaged on every replica that could be read, and a chunkserver that has another replica is down".into(),
                 }
             } else {
                 error
@@ -410,7 +410,7 @@ async fn read_from_replica(
     let there = reply.committed_length.saturating_sub(piece.within).min(piece.length);
     if reply.committed_length < known || reply.bytes.len() < there as usize {
         return Err(Error::unavailable(format!(
-            "chunk {} on chunkserver {} returned too little data: {} bytes at offset {}, with a committed length of {}",
+            "can't read chunk {}: chunkserver {} returned too little data, only {} bytes at offset {}, and reports that the chunk has {} committed bytes",
             location.handle,
             replica.id,
             reply.bytes.len(),

@@ -35,7 +35,7 @@ impl Core {
         // Guard unknown_volume: after "not found", a mount drops unsaved writes, and a mirror deletes its copies.
         let volume = self.volumes.find(group).ok_or_else(|| Error::VolumeUnavailable {
             volume: format!("number {}", group.number()),
-            why: "the root group of masters does not list this volume: see `gfs volume list`".to_owned(),
+            why: "the main group of masters does not list this volume: see `gfs volume list`".to_owned(),
         })?;
         if !volume.state.is_in_tree() {
             return Err(Error::NotFound { what: format!("the volume {} (it was removed)", volume.path) });

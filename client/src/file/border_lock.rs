@@ -80,7 +80,7 @@ impl OpenFile {
         crossed.unwrap_or_else(|_| {
             mark_in_doubt();
             let last = format!(
-                "can't write a record across a chunk boundary of file {}: the write did not finish in time",
+                "the write of a record that spans two chunks of file {} did not finish in time",
                 self.id()
             );
             Err(Error::DeadlineExceeded { waited_ms: CROSSING_MS_MAX, last })

@@ -99,7 +99,7 @@ async fn request_hold(core: &Core, id: EntryId) -> Result<()> {
             return Ok(());
         }
     }
-    Err(Error::unavailable("can't hold the file open: the client's session ended during each attempt"))
+    Err(Error::unavailable("can't hold the file open: the client's session with the masters kept ending"))
 }
 
 #[gfs_transport::boxed]

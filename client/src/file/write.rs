@@ -664,7 +664,7 @@ pub(crate) async fn sync_written_chunks(file: &OpenFile) -> Result<()> {
         // Fail, and keep the chunk marked as unsynced, so that the next flush fails too.
         if grant.may_have_lost_writes_since(&written.since) {
             let last = format!(
-                "chunk {}: data written earlier may be lost: all replicas lost power, and an operator accepted a replica that may lack that data",
+                "chunk {}: data written earlier may be lost: all servers with a replica lost power, and an operator then accepted a replica that may lack that data",
                 grant.handle
             );
             return Err(Error::DeadlineExceeded { waited_ms: 0, last });

@@ -96,7 +96,8 @@ impl MasterGroup {
         let request = pb::LookVersionRequest { at, freshness: Some(freshness), ..request.clone() };
         let reply = self.ask_upgraded(freshness, rpc!(versions.look(request))).await?;
         self.observe_rev(reply.rev);
-        let version = reply.version.ok_or_else(|| Error::internal("a master's answer lacks the version"))?;
+        let version =
+            reply.version.ok_or_else(|| Error::internal("a master's answer lacks the file version"))?;
         FileVersion::parse(version, freshness)
     }
 

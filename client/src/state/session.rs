@@ -235,7 +235,7 @@ impl Sessions {
             if self.has_locks() {
                 deadline
                     .pause(&Error::unavailable(
-                        "the masters do not answer for the session that holds this client's locks",
+                        "this client holds locks, but the masters do not answer when it tries to keep its session alive",
                     ))
                     .await?;
                 continue;

@@ -97,7 +97,7 @@ impl Core {
             Some("") => Ok("/".into()),
             Some(start) => Ok(start.into()),
             None => Err(Error::internal(format!(
-                "a search reached {} at the path {path}, which is not where that volume is attached",
+                "a search found {} at the path {path}, but that volume is attached at a different path",
                 self.group
             ))),
         }

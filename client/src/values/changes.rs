@@ -103,7 +103,7 @@ impl Changes {
         if named.is_immutable || (self.0.retention.is_none() && self.0.legal_hold.is_none()) {
             return Ok(named);
         }
-        let what = "the file was stored without its lock, because the masters run a release that is too old for it: upgrade them";
+        let what = "the file was stored without its retention or legal hold, because the masters run a release that is too old for that: upgrade them";
         Err(gfs_types::Error::NotUpgraded { what: what.to_owned() })
     }
 

@@ -40,7 +40,7 @@ pub fn validate_id(id: &str) -> Result<()> {
     }
     // The text is not shown, because it may be a secret in the wrong place.
     Err(Cause::bad_argument(
-        "a key id must have 3 to 128 letters, digits and `_ - . @ +`, and must not start with `- . @ +`",
+        "a key id must have 3 to 128 characters, which are letters, digits and `_ - . @ +`; it must not start with any of `- . @ +`",
     )
     .into())
 }
@@ -71,7 +71,7 @@ pub fn validate(new: &NewKey) -> Result<()> {
         }
         None if grants.is_empty() || grants.len() > GRANTS_MAX => {
             return refuse(format!(
-                "a key needs 1 to {GRANTS_MAX} rights, each of which allows it to read, write or manage one path"
+                "a key needs 1 to {GRANTS_MAX} rights; a right allows the key to read, write or manage one path"
             ));
         }
         None => {}
@@ -83,14 +83,14 @@ pub fn validate(new: &NewKey) -> Result<()> {
         return Err(needs_user().into());
     }
     if new.ends_with_user && new.expires.is_some() {
-        return refuse("a key can expire at its own date or with its user, but not both".to_owned());
+        return refuse("a key can't both have an expiry date and expire together with its user".to_owned());
     }
     Ok(())
 }
 
 fn needs_user() -> Cause {
     Cause::bad_argument(
-        "only the key of a user can have the expiry `with-user`: give the key a user, or an expiry date",
+        "only the key of a user can have the expiry `with-user`, and this key belongs to no user: give it a user, or an expiry date instead",
     )
 }
 
@@ -231,7 +231,7 @@ async fn find_ordinary_user(fs: &Gfs, name: &str) -> Result<KeyUser> {
     if user.kind != UserKind::User {
         let kind = user.kind.name();
         return Err(Cause::bad_argument(format!(
-            "{name} is of the kind {kind}: only ordinary users can have keys"
+            "{name} is a user of the kind `{kind}`: only ordinary users can have keys"
         ))
         .into());
     }
@@ -314,7 +314,7 @@ async fn check_root_key_keeps_rights(fs: &Gfs, id: &str, old: &KeyRecord, new: &
         return Ok(());
     }
     Err(Cause::bad_argument(format!(
-        "{id} is the root key, whose rights are fixed: use another id, or start `gfs single` with another GFS_S3_SECRET"
+        "{id} is the root key, which can't be changed in this way: use another id for a key with other rights; to change the root key's secret, start `gfs single` with another GFS_S3_SECRET"
     ))
     .into())
 }

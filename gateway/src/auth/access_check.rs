@@ -122,7 +122,10 @@ impl KeyCache {
     /// because the S3 client is not authenticated yet.
     fn lookup_error(&self, error: Error) -> S3Error {
         if failed_with!(error, NotLoggedIn | Denied) {
-            return s3_error!(ServiceUnavailable, "the cluster refuses this gateway: it needs a valid token");
+            return s3_error!(
+                ServiceUnavailable,
+                "the cluster refuses this gateway, which lacks a valid token"
+            );
         }
         if !self.has_token {
             return to_s3_error(error);

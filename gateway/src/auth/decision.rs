@@ -212,7 +212,7 @@ impl RequestContext {
             let action = operation.allowed_by;
             Err(s3_error!(
                 AccessDenied,
-                "a Deny in the policy of the {whose} refuses this request, which needs {action}"
+                "this request needs the permission {action}, and a Deny statement in the policy of the {whose} refuses it"
             ))
         };
         let (mut has_right, mut lent_by) = rule(asked.operation)?;
@@ -349,7 +349,7 @@ impl RequestContext {
         if policy.denial(question).is_some() {
             return Err(s3_error!(
                 AccessDenied,
-                "a Deny in the policy of the access key refuses this request, which needs s3:ListAllMyBuckets"
+                "this request needs the permission s3:ListAllMyBuckets, and a Deny statement in the policy of the access key refuses it"
             ));
         }
         let sees_all = policy.permissions(question).next().is_some();
@@ -386,7 +386,7 @@ impl RequestContext {
         if !self.is_signed() {
             return s3_error!(
                 AccessDenied,
-                "requests must be signed, unless a bucket's policy allows them {action}: `gfs key create` makes a key"
+                "requests must be signed, unless the bucket's policy allows {action} for anonymous users: sign the request with an access key (`gfs key create` makes one)"
             );
         }
         if !matches!(operation.need, Need::Manage | Need::ReadPolicy) {
@@ -397,8 +397,8 @@ impl RequestContext {
         }
         s3_error!(
             AccessDenied,
-            "the access key does not manage this bucket: `gfs key create --manage PATH` makes one that does. If the key has \
-             a user, that user must own the bucket. A key with a policy needs {action}"
+            "the access key does not manage this bucket: `gfs key create --manage PATH` makes a key that does. If the key has \
+             a user, that user must own the bucket. If the key has a policy, the policy must allow {action}"
         )
     }
 
@@ -504,8 +504,8 @@ impl RequestContext {
         }
         Err(s3_error!(
             AccessDenied,
-            "locking a bucket needs a key that manages it and has no user: `gfs key create --manage PATH` makes one. \
-             A key with a policy needs s3:PutBucketObjectLockConfiguration"
+            "locking a bucket needs a key that manages the bucket and belongs to no user: `gfs key create --manage PATH` makes one. \
+             If the key has a policy, the policy must allow s3:PutBucketObjectLockConfiguration"
         ))
     }
 }

@@ -120,6 +120,6 @@ pub(crate) fn access_denied() -> S3Error {
 pub(crate) fn unsigned_refusal() -> S3Error {
     s3_error!(
         AccessDenied,
-        "requests must be signed, unless a bucket's policy allows them: `gfs key create` makes a key"
+        "requests must be signed, unless a bucket's policy allows anonymous access: sign the request with an access key (`gfs key create` makes one)"
     )
 }

@@ -58,7 +58,7 @@ impl UrlV2 {
         let mut parameters = BTreeMap::new();
         for (name, value) in parameters_of(request.uri()) {
             if parameters.insert(name, value).is_some() {
-                return Err(s3_error!(InvalidArgument, "the URL has a parameter twice"));
+                return Err(s3_error!(InvalidArgument, "the URL has the same query parameter twice"));
             }
         }
         if request.headers().contains_key(AUTHORIZATION) || parameters.contains_key("X-Amz-Signature") {
@@ -111,11 +111,11 @@ pub(crate) fn is_signed_v2(text: &str, signature: &str, secret: &str) -> bool {
 fn check_expiry(expires: &str, now: SystemTime) -> S3Result<()> {
     let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     match expires.parse::<u64>() {
-        Err(_) => Err(s3_error!(AccessDenied, "Expires must be a date in seconds since 1970")),
+        Err(_) => Err(s3_error!(AccessDenied, "Expires must be a number of seconds since 1970")),
         Ok(end) if end <= now => Err(s3_error!(AccessDenied, "Request has expired")),
         Ok(end) if end - now > PRESIGNED_SECONDS_MAX + CLOCK_SKEW_SECONDS => Err(s3_error!(
             AccessDenied,
-            "a presigned URL can be valid for a week at most: sign it for {PRESIGNED_SECONDS_MAX} seconds or less"
+            "a presigned URL can be valid for a week at most: sign it with an expiry of {PRESIGNED_SECONDS_MAX} seconds or less"
         )),
         Ok(_) => Ok(()),
     }

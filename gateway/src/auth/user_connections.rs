@@ -71,7 +71,7 @@ impl UserConnections {
         match found {
             Ok(gateway) if has_expired(&gateway) => Err(s3_error!(
                 InvalidAccessKeyId,
-                "this access key has expired with its user: ask an administrator to run `gfs user renew`"
+                "this access key has expired with its user account: ask an administrator to run `gfs user renew`"
             )),
             Err(error) if *error.code() == S3ErrorCode::AccessDenied => {
                 Err(Box::pin(self.explain_refusal(user)).await)
@@ -205,6 +205,6 @@ fn no_such_user(user: &KeyUser) -> S3Error {
     let name = &user.name;
     s3_error!(
         AccessDenied,
-        "the key's user {name} was removed or disabled, or this gateway lacks the token of a gateway"
+        "the gateway can't act for the key's user {name}: either that user was removed or disabled, or this gateway lacks the token of a gateway"
     )
 }

@@ -93,13 +93,13 @@ impl Fields {
                 header.zip(HeaderValue::from_bytes(value.as_bytes()).ok()).ok_or_else(|| {
                     s3_error!(
                         InvalidArgument,
-                        "the field {shown} has a character that a header can't contain"
+                        "the form field {shown} can't be used, because it has a character that is not allowed in an HTTP header"
                     )
                 })?;
             if headers.insert(header, value).is_some() {
                 return Err(s3_error!(
                     InvalidArgument,
-                    "the field {shown} repeats another field: leave one out"
+                    "the form field {shown} sets the same header as another field: leave one out"
                 ));
             }
         }

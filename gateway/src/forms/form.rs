@@ -42,7 +42,7 @@ impl Form {
         let target = target.filter(|target| !target.is_object).ok_or_else(|| {
             s3_error!(
                 MethodNotAllowed,
-                "send a form to the URL of a bucket, and name the object in the field key"
+                "a form upload must be sent to the URL of a bucket, with the object's name in the form field `key`"
             )
         })?;
         let (request, body) = request.into_parts();

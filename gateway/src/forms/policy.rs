@@ -55,7 +55,7 @@ impl FormPolicy {
         let expiration = Timestamp::parse(TimestampFormat::DateTime, &document.expiration).ok();
         let expiration = expiration.filter(|_| document.expiration.contains('T'));
         let expiration =
-            expiration.ok_or_else(|| invalid("write the expiration like 2030-12-01T12:00:00Z"))?;
+            expiration.ok_or_else(|| invalid("its expiration must look like 2030-12-01T12:00:00Z"))?;
         let mut policy = Self { expiration, conditions: Vec::new(), lengths: 0..=u64::MAX };
         for condition in &document.conditions {
             policy.add_condition(condition).ok_or_else(|| {

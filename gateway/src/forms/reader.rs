@@ -145,7 +145,7 @@ impl FormReader {
         };
         self.count_field_bytes(length)?;
         let head = parse_part_head(&String::from_utf8_lossy(&self.buffer.split_to(length)));
-        head.map(Some).ok_or_else(|| malformed("a part has no name"))
+        head.map(Some).ok_or_else(|| malformed("one of its parts has no field name"))
     }
 
     fn count_field_bytes(&mut self, bytes: usize) -> S3Result<()> {
@@ -209,7 +209,7 @@ fn malformed(why: &str) -> S3Error {
 fn not_one_file() -> S3Error {
     s3_error!(
         IncorrectNumberOfFilesInPostRequest,
-        "a form needs exactly one field named file, as its last one"
+        "a form needs exactly one field named file, and that field must be the last one in the form"
     )
 }
 
@@ -221,6 +221,6 @@ pub(super) fn late_field(name: &str) -> S3Error {
 pub(super) fn too_many_fields() -> S3Error {
     s3_error!(
         MaxPostPreDataLengthExceededError,
-        "the fields of the form have more than {FIELDS_BYTES_MAX} bytes: the content belongs in the field named file"
+        "the fields of the form have more than {FIELDS_BYTES_MAX} bytes: send the content to upload in the field named file, which has no such limit"
     )
 }

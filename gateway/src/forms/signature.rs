@@ -46,7 +46,7 @@ impl<'a> FormSignature<'a> {
         let (key_id, scope) = credential.ok_or_else(|| {
             s3_error!(
                 InvalidArgument,
-                "the field x-amz-credential must be KEY/DAY/REGION/s3/aws4_request, with the day of x-amz-date"
+                "the field x-amz-credential must be KEY/DAY/REGION/s3/aws4_request, where DAY is the date in x-amz-date, as YYYYMMDD"
             )
         })?;
         Ok(Some(Self { key_id, policy, signature: field("x-amz-signature")?, scope: Some(scope) }))

@@ -92,7 +92,7 @@ impl Router {
         let asked = asked.ok_or_else(|| {
             s3_error!(
                 InvalidRequest,
-                "a preflight needs the headers Origin and Access-Control-Request-Method"
+                "a CORS preflight request (OPTIONS) needs the headers Origin and Access-Control-Request-Method"
             )
         })?;
         asked.check_preflight(cors_rules_of(self.bucket_of(target).await?.as_deref()), self.cors)
@@ -194,7 +194,7 @@ pub(crate) fn classify<B>(request: &Request<B>) -> S3Result<RequestKind> {
     {
         return Err(s3_error!(
             NotImplemented,
-            "this is gfs, which has no `mc admin`: use `gfs key`, `gfs webhook` and `gfs cluster status` (docs/from-minio.md)"
+            "this server is gfs, not MinIO, and does not support `mc admin`: use `gfs key`, `gfs webhook` and `gfs cluster status` (docs/from-minio.md)"
         ));
     }
     if begins_with(AUTHORIZATION, "aws ") {

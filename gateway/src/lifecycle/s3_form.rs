@@ -22,7 +22,7 @@ const TRANSITION_MINIMUMS: [&str; 2] = ["all_storage_classes_128K", "varies_by_s
 
 pub(crate) fn parse(rules: Vec<LifecycleRule>, transition_minimum: Option<&str>) -> S3Result<Lifecycle> {
     if rules.is_empty() || rules.len() > RULES_MAX {
-        return Err(s3_error!(MalformedXML, "a lifecycle must have 1 to {RULES_MAX} rules"));
+        return Err(s3_error!(MalformedXML, "a lifecycle configuration needs 1 to {RULES_MAX} rules"));
     }
     if transition_minimum.is_some_and(|sent| !TRANSITION_MINIMUMS.contains(&sent)) {
         return Err(s3_error!(InvalidArgument, "x-amz-transition-default-minimum-object-size is not valid"));
@@ -64,8 +64,8 @@ fn parse_rule(sent: LifecycleRule) -> S3Result<Rule> {
     if is_about_no_object && (rule.filter.has_size() || !rule.filter.tags.is_empty()) {
         return Err(s3_error!(
             InvalidRequest,
-            "unfinished uploads and delete markers have no tags or size: give AbortIncompleteMultipartUpload and \
-             ExpiredObjectDeleteMarker a rule that filters only by Prefix"
+            "unfinished uploads and delete markers have no tags or size: put AbortIncompleteMultipartUpload and \
+             ExpiredObjectDeleteMarker in a rule that filters only by Prefix"
         ));
     }
     Ok(rule)

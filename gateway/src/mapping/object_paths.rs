@@ -84,7 +84,10 @@ impl ObjectAddress {
     /// Checks whether an object with this key can be written.
     pub(crate) fn validate_key(&self) -> S3Result<()> {
         if self.key.split('/').any(is_hidden_name) {
-            return Err(s3_error!(InvalidArgument, "this key is reserved for unfinished uploads"));
+            return Err(s3_error!(
+                InvalidArgument,
+                "the key contains a name reserved for unfinished uploads"
+            ));
         }
         let rule = |rule| s3_error!(InvalidArgument, "the key is not a valid path: {rule}");
         FilePath::parse(&self.path()).map(drop).map_err(rule)

@@ -72,7 +72,7 @@ pub(crate) fn behind_link_error(link: &str) -> S3Error {
         "KeyIsBehindLink",
         StatusCode::FORBIDDEN,
         format!(
-            "the key leads through {link}, a symbolic link to a directory: delete the object in that directory, or remove the link with `gfs rm {link}`"
+            "the key leads through {link}, a symbolic link to a directory: delete the object by its real path in the target directory, or remove the link with `gfs rm {link}`"
         ),
     )
 }

@@ -36,7 +36,8 @@ pub(crate) fn check_holds_no_volume(fs: &Gfs, bucket: &str) -> S3Result<()> {
 }
 
 pub(crate) fn bucket_holds_volume(volume: &str) -> S3Error {
-    let text =
-        format!("the bucket can't be deleted while {volume} is a volume: see `gfs volume remove --help`");
+    let text = format!(
+        "the bucket can't be deleted while {volume} is a volume (a metadata volume): see `gfs volume remove --help`"
+    );
     custom_error("BucketHoldsVolume", StatusCode::CONFLICT, text)
 }

@@ -146,8 +146,8 @@ impl Gateway {
                 let which = if may_see { format!("{key:?}") } else { "an entry".to_owned() };
                 return Err(s3_error!(
                     BucketNotEmpty,
-                    "The bucket you tried to delete is not empty: {which} is a symbolic link or a special file, which \
-                     `gfs rm` removes"
+                    "The bucket you tried to delete is not empty: {which} is a symbolic link or a special file. Remove it with \
+                     `gfs rm`"
                 ));
             }
             Contents::Other => return Err(not_empty()),

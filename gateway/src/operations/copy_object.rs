@@ -279,8 +279,8 @@ impl Gateway {
         if length > PUT_BYTES_MAX {
             return Err(s3_error!(
                 InvalidRequest,
-                "The specified copy source is larger than the maximum allowable size for this copy, \
-                 {PUT_BYTES_MAX}: use a multipart upload"
+                "The specified copy source is larger than the maximum allowable size for this copy, which is \
+                 {PUT_BYTES_MAX} bytes: use a multipart upload"
             ));
         }
         store.check_quotas(staging, None, length).await?;

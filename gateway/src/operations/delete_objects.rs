@@ -330,7 +330,7 @@ fn refuse_other_conditions(object: &dto::ObjectIdentifier) -> S3Result<()> {
     if (object.size.is_some() && object.e_tag.is_none()) || object.last_modified_time.is_some() {
         return Err(s3_error!(
             NotImplemented,
-            "Size and LastModifiedTime are not supported: use the ETag for a conditional delete"
+            "Size and LastModifiedTime are not supported as conditions of a delete: use the ETag as the condition"
         ));
     }
     Ok(())

@@ -235,7 +235,7 @@ pub(crate) fn part_range(
     let Some(bytes) = part.or(is_whole.then_some(length)) else {
         return Err(s3_error!(
             NotImplemented,
-            "the parts of this object have different lengths: request a range of bytes instead"
+            "partNumber is not supported for this object, because its parts have different lengths: request a range of bytes instead"
         ));
     };
     let count = length.div_ceil(bytes.max(1)).max(1);

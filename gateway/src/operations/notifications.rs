@@ -41,7 +41,10 @@ impl Gateway {
             self.open_queues(directory, &wanted).await?;
             self.change_settings(bucket, |found, settings| {
                 if found.id != directory {
-                    return Err(s3_error!(OperationAborted, "the bucket was replaced meanwhile: try again"));
+                    return Err(s3_error!(
+                        OperationAborted,
+                        "the bucket was deleted and created again during this request: try again"
+                    ));
                 }
                 let new = Some(wanted.clone()).filter(|wanted| !wanted.rules.is_empty());
                 let former = std::mem::replace(&mut settings.notifications, new);
@@ -62,14 +65,14 @@ impl Gateway {
         {
             return Err(s3_error!(
                 InvalidArgument,
-                "there is no webhook {name} for this bucket: an administrator allows one with `gfs webhook add NAME URL --for {path}`"
+                "there is no webhook {name} for this bucket: an administrator can add one with `gfs webhook add NAME URL --for {path}`"
             ));
         }
         let volumes = fs.volumes().await.map_err(to_s3_error)?;
         match volumes.iter().find(|volume| is_below(&volume.path, &path)) {
             Some(volume) => Err(s3_error!(
                 NotImplemented,
-                "notifications are not supported for a bucket with a volume inside, such as {}",
+                "notifications are not supported for a bucket with a volume inside, and {} is a metadata volume",
                 volume.path
             )),
             None => Ok(()),

@@ -20,7 +20,7 @@ impl Gateway {
             return Err(s3_error!(
                 NotImplemented,
                 "the condition key s3:x-amz-server-side-encryption would protect nothing, because the gateway does not \
-                 encrypt: encrypt the disks, and start it with --disks-encrypted"
+                 encrypt objects: encrypt the cluster's disks, and start the gateway with --disks-encrypted"
             ));
         }
         let policy =
@@ -32,7 +32,10 @@ impl Gateway {
         }
         let stored = self.change_settings(bucket, |now, settings| {
             if now.id != directory.id {
-                return Err(s3_error!(OperationAborted, "the bucket was replaced meanwhile: try again"));
+                return Err(s3_error!(
+                    OperationAborted,
+                    "the bucket was deleted and created again during this request: try again"
+                ));
             }
             if rules.is_public() && settings.public_access_block.is_some_and(|block| block.block_policy) {
                 return Err(PolicyError::Blocked.into());

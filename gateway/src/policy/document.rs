@@ -69,7 +69,7 @@ pub(crate) fn parse(text: &str, subject: Subject<'_>) -> Result<Policy> {
     let statements: Vec<Statement> = numbered.collect::<Result<_>>()?;
     if statements.iter().flat_map(patterns_of).map(Pattern::slow_tokens).sum::<usize>() > SLOW_TOKENS_MAX {
         return Err(Malformed(format!(
-            "the policy is too complex: in its patterns, more than {SLOW_TOKENS_MAX} elements (each `?`, each variable, and the text next to them) come after a `*`. Use simpler patterns"
+            "the policy is too complex: its patterns have more than {SLOW_TOKENS_MAX} elements after a `*`. Each `?`, each variable and each text next to one counts as an element: use fewer"
         )));
     }
     Ok(Policy { statements, users: BTreeMap::new() })
@@ -102,7 +102,7 @@ fn patterns_of(statement: &Statement) -> impl Iterator<Item = &Pattern> {
 }
 
 fn fields<'a>(json: &'a Json, what: &str) -> Result<&'a [(String, Json)]> {
-    let Json::Object(fields) = json else { return Err(Malformed(format!("{what} must be an object"))) };
+    let Json::Object(fields) = json else { return Err(Malformed(format!("{what} must be a JSON object"))) };
     let mut seen = BTreeSet::new();
     match fields.iter().find(|(name, _)| !seen.insert(name.to_ascii_lowercase())) {
         Some((name, _)) => Err(Malformed(format!("{what} has {name:?} twice: merge them"))),
@@ -124,7 +124,7 @@ fn texts<'a>(json: &'a Json, what: &str) -> Result<Vec<&'a str>> {
 
 fn parse_pattern(text: &str, wildcards: Wildcards) -> Result<Pattern> {
     Pattern::parse(text, wildcards).map_err(|name| {
-        Unsupported(format!("the variable {name:?} is not supported, only ${{aws:username}}"))
+        Unsupported(format!("the variable {name:?} is not supported: use only ${{aws:username}}"))
     })
 }
 
@@ -158,7 +158,7 @@ fn parse_statement(json: &Json, number: usize, subject: Subject<'_>) -> Result<S
         (Subject::Bucket(_), _) => parse_principals(required("Principal")?, &mut key_principals)?,
         (Subject::Key, None) => Principals::Everybody,
         (Subject::Key, Some(_)) => {
-            return Err(Malformed("the policy of a key must not have a Principal: leave it out".to_owned()));
+            return Err(Malformed("an access key's policy must not have a Principal: remove it".to_owned()));
         }
     };
     // Before the resources: MinIO's statements for `admin:..` and `kms:..` have none.
@@ -219,7 +219,7 @@ fn parse_principals(json: &Json, keys: &mut Vec<String>) -> Result<Principals> {
         };
         let name = name.filter(|name| *name == "*" || !name.contains(['*', '?', ':'])).ok_or_else(|| {
             Unsupported(format!(
-                "the principal {text:?} is not supported: name a user, the id of a key, or \"*\""
+                "the principal {text:?} is not supported: name a user, the id of an access key, or \"*\""
             ))
         })?;
         keys.extend(text.strip_prefix(KEY_PRINCIPAL_PREFIX).map(str::to_owned));
@@ -233,14 +233,14 @@ fn parse_action(text: &str) -> Result<Actions> {
     let name = if lower == "*" { Some("*") } else { lower.strip_prefix("s3:") };
     let name = name.ok_or_else(|| {
         Unsupported(format!(
-            "the action {text:?} is not supported, because it does not begin with s3: (remove it)"
+            "the action {text:?} is not supported, because it does not begin with `s3:`. Remove this action from the policy"
         ))
     })?;
     let pattern = parse_pattern(name, Wildcards::On)?;
     let named = NAMES.iter().filter(|(_, name)| pattern.matches(&name.to_ascii_lowercase(), None));
     let actions = named.fold(Actions::NONE, |all, (action, _)| all.and((*action).into()));
     if actions == Actions::NONE {
-        Err(Malformed(format!("there is no action {text:?}")))
+        Err(Malformed(format!("there is no action {text:?} in gfs: check its spelling")))
     } else {
         Ok(actions)
     }
@@ -252,7 +252,7 @@ fn lendable(text: &str, actions: Actions) -> Result<Actions> {
     let actions = actions.without(Actions::NEVER_LENT.and(kept));
     if actions == Actions::NONE {
         return Err(Unsupported(format!(
-            "a bucket's policy can't allow {text:?}: `gfs key create --manage BUCKET` makes a key that may do this"
+            "a bucket's policy can't allow {text:?}: `gfs key create --manage BUCKET` makes an access key that may perform this action"
         )));
     }
     Ok(actions)
@@ -304,7 +304,7 @@ fn within_resources(
         false => "BUCKET/*",
     };
     Err(Malformed(format!(
-        "the {:?} of {text:?} applies to none of its resources: this action needs {RESOURCE_PREFIX}{needed}",
+        "the {:?} of {text:?} applies to none of the statement's resources: this action needs {RESOURCE_PREFIX}{needed}",
         statement.effect
     )))
 }
@@ -320,7 +320,7 @@ fn check_deny_can_apply(
     let has_all = subject == Subject::Key && statement.resources.iter().any(|one| one.matches("*", None));
     if actions == Action::ListAllMyBuckets.into() && !has_all {
         return Err(Malformed(format!(
-            "the Deny of {text:?} applies only in the policy of a key, with the resource {RESOURCE_PREFIX}*"
+            "the Deny of {text:?} would have no effect here: it applies only in the policy of a key (an access key), and only with the resource {RESOURCE_PREFIX}*"
         )));
     }
     let mut actions = within_resources(statement, text, actions, subject)?;
@@ -332,8 +332,8 @@ fn check_deny_can_apply(
                 .find(|(key, _)| *key == condition.key)
                 .map_or("", |(_, name)| name);
             return Err(Malformed(format!(
-                "the Deny of {text:?} never applies, because these requests have no condition key {key}: give the action a statement \
-                 of its own"
+                "the Deny of {text:?} never applies, because requests for this action have no condition key {key}: give the action a statement \
+                 of its own, without that condition"
             )));
         }
     }
@@ -359,7 +359,7 @@ fn parse_condition(operator: &str, name: &str, values: &[&str]) -> Result<Condit
         ConditionKey::NAMES.iter().find(|(_, known)| known.eq_ignore_ascii_case(name))
     else {
         let known = ConditionKey::NAMES.map(|(_, name)| name).join(", ");
-        return Err(Unsupported(format!("the condition key {name:?} is not supported, only {known}")));
+        return Err(Unsupported(format!("the condition key {name:?} is not supported: use only {known}")));
     };
     let plain = operator.strip_suffix("IfExists").unwrap_or(operator);
     let truths = || {

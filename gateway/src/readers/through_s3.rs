@@ -136,14 +136,14 @@ async fn check_reads(store: &ObjectStore, address: &ObjectAddress) -> S3Result<(
     if entry.is_symlink() && store.is_confined() {
         return Err(s3s::s3_error!(
             AccessDenied,
-            "this is a symbolic link, and the gateway doesn't follow links for requests that a policy governs"
+            "this is a symbolic link, and the gateway doesn't follow links for requests that are allowed or restricted by a bucket policy or by an access key's policy"
         ));
     }
     store.check_may_open(&address.bucket, &entry).await?;
     if entry.is_directory() && !store.may(&entry, Right::List) {
         return Err(s3s::s3_error!(
             AccessDenied,
-            "the mode of this directory does not let the public list it"
+            "the mode of this directory (its permission bits) does not let the public list it"
         ));
     }
     Ok(())

@@ -97,7 +97,7 @@ fn parse_chunk_header(line: Vec<u8>, converted: &mut Vec<Bytes>) -> Result<Parse
         return Ok(ParserState::Unsigned(size));
     }
     if size > SIGNED_BYTES_MAX {
-        return Err("a signed chunk has more than 16 MiB");
+        return Err("a signed chunk has more than 16 MiB: send the aws-chunked body in smaller chunks");
     }
     converted.push(line.into());
     Ok(ParserState::Signed(size + 2))

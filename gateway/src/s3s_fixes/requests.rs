@@ -96,7 +96,7 @@ impl CorrectingRoute {
         if has("x-amz-content-sha256", "STREAMING-") || has("content-encoding", "aws-chunked") {
             return Err(s3_error!(
                 NotImplemented,
-                "unsigned uploads in aws-chunked are not supported: set AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
+                "unsigned uploads in aws-chunked encoding are not supported: in the client's environment, set AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
             ));
         }
         Ok(())

@@ -145,7 +145,7 @@ impl XmlBody {
                 Event::Text(_) | Event::GeneralRef(_) if is_in_leaf => {}
                 Event::Text(_) | Event::GeneralRef(_) => {
                     let place = open.as_deref().filter(|path| !path.is_empty()).unwrap_or(self.root);
-                    return Err(malformed(format_args!("{place} has text where elements belong")));
+                    return Err(malformed(format_args!("{place} has text where only elements are allowed")));
                 }
                 Event::CData(_) => return Err(malformed("CDATA is not supported: escape the text instead")),
                 Event::DocType(_) => return Err(malformed("DOCTYPE is not supported")),
@@ -161,7 +161,7 @@ impl XmlBody {
         let name: String = String::from_utf8_lossy(name).chars().take(SHOWN_NAME_MAX).collect();
         let path = match open {
             None if name == self.root => return Ok(String::new()),
-            None => return Err(malformed(format_args!("its root must be {}", self.root))),
+            None => return Err(malformed(format_args!("its root element must be {}", self.root))),
             Some("") => name.clone(),
             Some(open) => format!("{open}/{name}"),
         };

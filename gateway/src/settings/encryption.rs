@@ -20,7 +20,7 @@ pub(crate) struct DefaultEncryption {
 impl DefaultEncryption {
     pub(crate) fn from_s3(sent: &ServerSideEncryptionConfiguration) -> S3Result<Self> {
         let [rule] = &sent.rules[..] else {
-            return Err(s3_error!(MalformedXML, "the encryption of a bucket must have exactly one Rule"));
+            return Err(s3_error!(MalformedXML, "the encryption configuration needs exactly one Rule"));
         };
         let Some(default) = &rule.apply_server_side_encryption_by_default else {
             return Err(s3_error!(MalformedXML, "the Rule needs ApplyServerSideEncryptionByDefault"));

@@ -68,7 +68,7 @@ pub enum SettingsError {
     )]
     Unreadable { name: String, file: String },
     #[error(
-        "the bucket's setting {name:?} would take {bytes} bytes, and at most {bytes_max} fit: use fewer rules or tags"
+        "the bucket's setting {name:?} would take {bytes} bytes, but the limit is {bytes_max} bytes: use fewer rules or tags"
     )]
     TooLarge { name: &'static str, bytes: usize, bytes_max: usize },
     #[error("other programs keep changing the settings of this bucket: try again")]

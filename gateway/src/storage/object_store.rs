@@ -89,7 +89,9 @@ impl WriteCondition {
     pub(crate) fn parse(matching: Option<&str>, none: Option<&str>) -> S3Result<Self> {
         let parse = |header: Option<&str>| {
             let parsed = header.map(str::parse::<ETagCondition>).transpose();
-            parsed.map_err(|_| s3_error!(InvalidArgument, "a condition must be an ETag in quotes or *"))
+            parsed.map_err(|_| {
+                s3_error!(InvalidArgument, "If-Match and If-None-Match must be an ETag in quotes, or *")
+            })
         };
         match (parse(matching)?, parse(none)?) {
             (None, None) => Ok(Self::Always),

@@ -135,7 +135,7 @@ impl ObjectStore {
                 |file: &Attributes| usage.versioning != Versioning::On && file.version_id == VersionId::Null;
             if excess > replaced.filter(is_freed).and_then(|file| file.length).unwrap_or(0) {
                 return Err(quota_exceeded(format!(
-                    "the object does not fit into the quota of {directory}, in which unfinished uploads count too: \
+                    "the object does not fit into the quota of {directory} (unfinished uploads count toward it too): \
                      delete objects, abort uploads, or have the quota raised"
                 )));
             }
@@ -229,7 +229,7 @@ impl ObjectStore {
         let private = find_or_make(fs, shared.id, &format!("{USER_PREFIX}{}", user.uid), private).await?;
         if private.owner != Some(user.uid) {
             let what = format!(
-                "{}, the directory for your unfinished uploads, belongs to another user: have it removed",
+                "{}, the directory for your unfinished uploads, belongs to another user: ask an administrator to remove it",
                 self.uploads_path(&staging.place)
             );
             return Err(Cause::Denied { what }.into());

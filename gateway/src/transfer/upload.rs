@@ -144,10 +144,10 @@ pub(crate) fn to_body_error(error: &(dyn std::error::Error + Send + Sync)) -> S3
     let text = error.to_string();
     // These errors are recognized by their texts, because their types are private.
     if text.contains("Sha256Mismatch") {
-        return s3_error!(BadDigest, "the body does not match x-amz-content-sha256");
+        return s3_error!(BadDigest, "the body does not match the hash in x-amz-content-sha256");
     }
     if text.contains("SignatureMismatch") {
-        return s3_error!(SignatureDoesNotMatch, "the signature of a chunk does not match");
+        return s3_error!(SignatureDoesNotMatch, "the signature of a chunk of the body is not valid");
     }
     s3_error!(IncompleteBody, "the body can't be read: {text}")
 }

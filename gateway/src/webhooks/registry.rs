@@ -69,7 +69,7 @@ impl Webhook {
         let known = serde_json::from_slice::<Self>(stored).ok().filter(|webhook| webhook.version == VERSION);
         known.map(|webhook| Self { name: name.to_owned(), ..webhook }).ok_or_else(|| Cause::NotUpgraded {
             what: format!(
-                "the webhook {name} is damaged, or from a newer release: upgrade this program, or add it again"
+                "the webhook {name} is damaged, or from a newer release: upgrade this program, or add the webhook again"
             ),
         })
     }

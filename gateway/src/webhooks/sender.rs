@@ -65,7 +65,7 @@ impl Route {
         if !webhook.is_for(&queue.path) {
             let path = &webhook.for_path;
             return Err(format!(
-                "the bucket is not in {path} any more, the only path for which this webhook is allowed: move it back, or change --for with `gfs webhook add --replace`"
+                "this webhook is allowed only for buckets in {path}, and the bucket is not in {path} any more: move the bucket back, or change --for with `gfs webhook add --replace`"
             ));
         }
         if let Some(former) = former.filter(|former| former.webhook == webhook) {

@@ -17,7 +17,7 @@ pub(crate) async fn connect(mut arguments: Arguments) -> Result<Reply> {
     let source = token_source(&mut arguments)?;
     if masters.is_empty() {
         let missing =
-            || Failure::other("no master address: set fs.gfs.masters, as `gfs hadoop config` prints it");
+            || Failure::other("no master address: set fs.gfs.masters (`gfs hadoop config` prints its value)");
         masters = tokens(&source)?.first().ok_or_else(missing)?.masters.join(",");
     }
     let connect = Gfs::connect(&masters)
@@ -74,7 +74,7 @@ pub(crate) async fn delegate(fs: &Gfs, mut arguments: Arguments) -> Result<Reply
     let authorities: Vec<_> =
         fs.identity().await?.authorities.iter().map(|one| Fingerprint::of(one)).collect();
     let is_of_cluster = |token: &Token| token.authorities.iter().any(|one| authorities.contains(one));
-    let missing = || Failure::other(format!("{} has no token of this cluster any more", path.display()));
+    let missing = || Failure::other(format!("{} has no token for this cluster any more", path.display()));
     let token = tokens(&source)?.into_iter().find(is_of_cluster).ok_or_else(missing)?;
     Ok(Reply::new().text(&token.to_text()).text(&token.masters.join(",")))
 }

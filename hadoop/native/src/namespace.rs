@@ -197,7 +197,7 @@ async fn target_nearby(fs: &Gfs, path: &str, link: &Attributes) -> Result<Attrib
     }
     Err(Failure::other(format!(
         "{path} is a symbolic link that leads out of its directory, so nothing was changed: \
-         name its target {:?}, or set fs.gfs.links to follow",
+         use the path of its target, {:?}, or set fs.gfs.links to the value `follow`",
         link.target
     )))
 }

@@ -107,7 +107,7 @@ async fn open(directory: &Path, wanted: &str) -> Result<Backup> {
     if !ENCRYPTED.iter().any(|start| head.starts_with(start)) {
         return Err(Error::unusable(
             format!("{name} is not an encrypted backup"),
-            "encrypt it with `age`, or name another",
+            "encrypt it with the tool `age`, or choose another backup",
         ));
     }
     Ok(Backup { name: name.to_owned(), bytes, file })
@@ -148,7 +148,7 @@ async fn read_line(socket: impl AsyncBufRead + Unpin) -> Result<String> {
     let read = async { socket.take(LINE_BYTES_MAX).read_line(&mut line).await };
     within(TIMEOUT, "waiting for a line from the peer", read)
         .await?
-        .map_err(Error::io("read a line from the peer"))?;
+        .map_err(Error::io("read from the other pod of the backup transfer"))?;
     Ok(line.trim_end().to_owned())
 }
 

@@ -36,7 +36,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
             return Ok(());
         };
         if Instant::now() >= end {
-            let problem = format!("after {} s, {awaited}", args.seconds);
+            let problem = format!("gave up waiting after {} s (last status: {awaited})", args.seconds);
             return Err(Error::unusable(problem, "`kubectl events` shows what the controller waits for"));
         }
         if awaited != told {

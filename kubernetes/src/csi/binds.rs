@@ -85,7 +85,7 @@ pub(super) fn detach_all(point: &Path) -> io::Result<()> {
             }
         }
     }
-    Err(io::Error::other("more mounts are left at this path than one call removes: repeat the call"))
+    Err(io::Error::other("too many mounts are stacked at this path to remove in one call: repeat the call"))
 }
 
 /// Removes a pod's directory only if it is empty. Deleting recursively would erase a volume that is still mounted there.

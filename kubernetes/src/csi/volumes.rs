@@ -82,7 +82,7 @@ impl Volumes {
         {
             if self.target_in_use(&volume, staging)?.is_some() {
                 return Err(Status::already_exists(
-                    "this node has mounted the volume with other mountOptions: stop the pods that use it here",
+                    "this node has already mounted the volume with other mountOptions: first stop the pods that use the volume on this node",
                 ));
             }
             // After that refusal, the kubelet may never unstage the old mount.
@@ -97,7 +97,7 @@ impl Volumes {
         if let Some(used) = self.target_in_use(volume, staging)? {
             let path = used.path.display();
             return Err(Status::failed_precondition(format!(
-                "a pod still has the volume at {path}: delete that pod first"
+                "a pod still has the volume mounted at {path}: delete that pod first"
             )));
         }
         self.end_mount(volume, staging).await
@@ -145,14 +145,14 @@ impl Volumes {
         if top.is_some_and(|top| !top.is_gfs || top.has_option("ro") != is_read_only) {
             let path = target.path.display();
             return Err(Status::already_exists(format!(
-                "{path} has another mount already, or this volume is mounted there with other options: delete the pod"
+                "can't mount the volume: {path} has another mount already, or this volume is mounted there with other options. Delete the pod that uses this path"
             )));
         }
         Published::of(&self.directories, &volume).add(&target).map_err(failed("note", &target.path))?;
         if top.is_some() {
             return self.rebind_if_dead(&staged, &target).await;
         }
-        self.binder.bind(&staged, &target).map_err(failed("bind the volume to", &target.path))?;
+        self.binder.bind(&staged, &target).map_err(failed("bind-mount the volume at", &target.path))?;
         tracing::info!(%volume, target = %target.path.display(), is_read_only, "published");
         Ok(())
     }
@@ -175,7 +175,7 @@ impl Volumes {
         match read_table()?.top_at(staging) {
             Some(staged) if staged.is_gfs && !self.probe.is_dead(staging).await => Ok(staged.clone()),
             Some(_) | None => Err(Status::failed_precondition(
-                "the volume is not mounted on this node: read the log of the node's mounter if this persists",
+                "the volume is not mounted on this node: if this persists, read the log of the gfs mounter pod on this node",
             )),
         }
     }
@@ -225,7 +225,7 @@ impl Volumes {
         if table.count_at(&target.path) > 1 {
             binds::detach(&target.path).map_err(failed("unmount", &target.path))?;
         }
-        self.binder.bind(staged, target).map_err(failed("bind the volume to", &target.path))?;
+        self.binder.bind(staged, target).map_err(failed("bind-mount the volume at", &target.path))?;
         tracing::warn!(target = %target.path.display(), pod = ?target.pod, "replaced a dead mount");
         Ok(())
     }
@@ -270,7 +270,7 @@ fn error_of_group(error: &io::Error, group: u32) -> Status {
         true => "make the volume's token with `gfs user add --host --root`, or remove fsGroup",
         false => "`gfs cluster status` shows whether the cluster works",
     };
-    Status::failed_precondition(format!("can't give the volume to the fsGroup {group} ({error}): {step}"))
+    Status::failed_precondition(format!("can't set the volume's group to fsGroup {group} ({error}): {step}"))
 }
 
 /// After most errors the kubelet takes a volume as not mounted, and never unstages it. A broken connection must not

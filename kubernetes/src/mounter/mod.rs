@@ -51,7 +51,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
     // Nodes without IPv6 refuse the first address.
     let addresses =
         [SocketAddr::from(([0u16; 8], args.metrics_port)), SocketAddr::from(([0u8; 4], args.metrics_port))];
-    let port = TcpListener::bind(&addresses[..]).await.map_err(Error::io("listen for /metrics"))?;
+    let port = TcpListener::bind(&addresses[..]).await.map_err(Error::io("listen on the metrics port"))?;
     let socket = serving::listen(&directories.mounter_socket())?;
     tokio::spawn(metrics::serve(port, mounter.clone()));
     tokio::spawn(

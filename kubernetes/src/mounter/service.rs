@@ -93,7 +93,7 @@ impl Mounter {
     fn want(&self, id: &VolumeId, mount: Mount, token: &str) -> Result<SharedVolume, Status> {
         let mut state = self.state.lock();
         if state.is_ending {
-            return Err(Status::unavailable("the mounter of this node is being replaced: wait a moment"));
+            return Err(Status::unavailable("this node's gfs mounter pod is being replaced: wait a moment"));
         }
         let new = || Arc::new(Mutex::new(Volume::new(id.clone(), self.directories.clone())));
         let shared = state.volumes.entry(id.clone()).or_insert_with(new);
@@ -102,7 +102,7 @@ impl Mounter {
             && (volume.mount.directory != mount.directory || volume.mount.point != mount.point)
         {
             return Err(Status::already_exists(format!(
-                "this node has mounted {} with the same volumeHandle, {id}: give each PersistentVolume a volumeHandle of its own",
+                "this node has already mounted another volume, {}, with the same volumeHandle, {id}: give each PersistentVolume a volumeHandle of its own",
                 volume.mount.directory
             )));
         }
@@ -140,7 +140,7 @@ async fn wait_for(
     let failure = volume.lock().failure.as_ref().map(|ended| ended.reason.clone());
     Err(Status::unavailable(format!(
         "{delay}: {}",
-        failure.as_deref().unwrap_or("read the log of the node's mounter")
+        failure.as_deref().unwrap_or("read the log of the gfs mounter pod on this node")
     )))
 }
 

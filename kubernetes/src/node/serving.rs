@@ -29,8 +29,8 @@ pub(crate) fn lock(path: &Path) -> Result<File> {
 /// Listens at a path, in place of a killed process.
 pub(crate) fn listen(path: &Path) -> Result<UnixListenerStream> {
     if path.as_os_str().len() > SOCKET_PATH_BYTES_MAX {
-        let problem = format!("{} is too long for a socket", path.display());
-        return Err(Error::unusable(problem, "give the chart a shorter volumes.driverName"));
+        let problem = format!("the path {} is too long for a socket", path.display());
+        return Err(Error::unusable(problem, "set a shorter volumes.driverName in the Helm values"));
     }
     let cleared = make_parent(path).and_then(|()| if_present(std::fs::remove_file(path)));
     let listener = cleared.and_then(|_| UnixListener::bind(path));
@@ -39,7 +39,7 @@ pub(crate) fn listen(path: &Path) -> Result<UnixListenerStream> {
 
 /// The error for a server that has ended by itself.
 pub(crate) fn ended(result: Result<(), impl std::fmt::Debug>) -> Error {
-    Error::unusable(format!("a server inside this process has stopped ({result:?})"), "start it again")
+    Error::unusable(format!("a server inside this process has stopped ({result:?})"), "restart the process")
 }
 
 /// Completes at SIGTERM, from this call on.

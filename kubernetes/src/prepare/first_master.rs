@@ -81,8 +81,8 @@ pub(super) async fn start(release: &Release, pod: &str, disk: &Disk, new: &NewCl
             }
             Ok(Step::Await(other)) => {
                 let text = format!(
-                    "{pod} has an empty disk, and won't create a cluster until {other} has started and reported its disk: \
-                     `kubectl describe pod {other}` says what holds it up"
+                    "{pod} has an empty disk, and won't create a cluster until {other} has started and reported whether its own disk holds data: \
+                     `kubectl describe pod {other}` shows why that pod is delayed"
                 );
                 events.normal(&masters, "WaitingForDisks", text).await;
             }

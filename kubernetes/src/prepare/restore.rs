@@ -47,7 +47,7 @@ impl Restore {
         let key = secret.as_ref().and_then(|secret| secrets::text(secret, "key")).ok_or_else(|| {
             Error::unusable(
                 format!(
-                    "there is no Secret {} with the private key of the backups in `key`",
+                    "there is no Secret {} with an entry named `key`, which must hold the private key that decrypts the backups",
                     self.key_secret
                 ),
                 format!("run `kubectl create secret generic {} --from-file key=FILE`", self.key_secret),

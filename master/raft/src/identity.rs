@@ -153,15 +153,15 @@ impl DataDir {
     pub fn lost_log_error(&self) -> Error {
         directory_error(
             &self.dir,
-            "its log was emptied: put it back (is a volume not mounted?), or start with an empty \
+            "its log was emptied: put the Raft log's files back (check that their disk is mounted), or start with an empty \
              directory and --join (not --bootstrap) to join as a new member",
         )
     }
     pub fn removed_member_error(&self) -> Error {
         directory_error(
             &self.dir,
-            "its master is no member of the group any more, because an operator removed it, or a new master has replaced it \
-             at the same address. Start with the new master's directory, or with an empty one and --join (not --bootstrap)",
+            "its master is no member of the group any more: an operator removed that master from the group of masters, or a new master has replaced it \
+             at the same address. If it was replaced, start with the new master's directory. Otherwise start with an empty directory and --join (not --bootstrap)",
         )
     }
     pub fn dir(&self) -> &Path {

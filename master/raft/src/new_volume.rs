@@ -61,7 +61,7 @@ async fn add(
     };
     let reply = MasterChannel::new(environment, masters)?.call(TIMEOUT, add).await.map_err(advise)?;
     decode(&reply.beginning).map_err(|error| {
-        Error::internal(format!("can't read the answer from the root group of masters: {error}"))
+        Error::internal(format!("can't read the answer from the cluster's main group of masters: {error}"))
     })
 }
 

@@ -143,7 +143,7 @@ pub(super) fn not_leading_error(forward: &ForwardToLeader<TypeConfig>) -> Error 
             Error::NotLeader { leader: forward.leader_node.as_ref().map(|node| node.address.clone()) }
         }
         ForwardReason::LeadershipTransfer => handing_over_error(),
-        ForwardReason::LeaseExpired => Error::unavailable("the leader has no quorum now"),
+        ForwardReason::LeaseExpired => Error::unavailable("the leader has no quorum: too few masters answer"),
     }
 }
 
@@ -187,7 +187,7 @@ async fn propose_in(
         .map_err(|_| Error::unavailable("the command was not committed in time: its outcome is unknown"))?;
     let answer = written.map_err(|error| {
         if matches!(error, RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) {
-            return Error::unavailable("the leader changed: the outcome is unknown");
+            return Error::unavailable("the leader changed: the outcome of the request is unknown");
         }
         // A new leader has no quorum before its first entry. After `Unavailable`, clients would avoid it for a second.
         if let RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) = &error

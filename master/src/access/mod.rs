@@ -316,7 +316,7 @@ fn act_for(holder: &User, wanted: User) -> Result<User> {
         // Guard gateway_as_admin: acting for an administrator gives all rights to files, none to the cluster.
         (_, UserKind::Admin | UserKind::Gateway) => Ok(User { kind: UserKind::Gateway, ..wanted }),
         (_, UserKind::Host | UserKind::Monitor) => {
-            denied("that user stands for a host or a monitoring system, and gateways can't act for those")
+            denied("that user is a host or a monitoring system, and a gateway can only act for plain users")
         }
         (_, UserKind::Backup) => denied("that user may only make backups"),
     }

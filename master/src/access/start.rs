@@ -70,7 +70,7 @@ impl Access {
     async fn enroll_again(&self, source: &InvitationSource, plain: &Environment) -> Result<()> {
         let invitation = source.load()?.filter(|invitation| is_of_another_ca(invitation, &self.gate));
         let invitation = invitation
-            .ok_or_else(|| Error::bad_argument("the cluster has a new CA, and this master has no invitation for it: save the output of `gfs invite master` in its invitation file"))?;
+            .ok_or_else(|| Error::bad_argument("the cluster has a new certificate authority (CA), and this master has no invitation from the new CA: save the output of `gfs invite master` in the file that --invited names"))?;
         let root = own_volume(&self.node.view())?.map_or(self.node.cluster(), |own| own.root_cluster);
         let applicant = Applicant { cluster: root.to_string(), ..new_master(&[]) };
         access::enroll(&self.gate, plain, &applicant, Some(&invitation), &invitation.authorities).await
@@ -155,7 +155,7 @@ pub(crate) async fn open_gate(
                     if matches!(error, Error::NotLoggedIn { .. }) {
                         let path = path.display();
                         Error::unavailable(format!(
-                            "the cluster is secured: save the output of `gfs invite master` in {path}"
+                            "the cluster is secured, so this master needs an invitation: save the output of `gfs invite master` in {path}"
                         ))
                     } else {
                         error

@@ -69,8 +69,8 @@ impl RackCheck {
             {
                 let path = read::path_of_entry(view, &file)?.unwrap_or_else(|| format!("file {id}"));
                 return Err(Error::bad_argument(format!(
-                    "without {}, the shards of {path:?} would not survive the loss of {}: add a chunkserver to its rack first, or accept \
-                     that with `gfs set DIRECTORY racks={after}` on the directory where the erasure code is set",
+                    "without {}, the shards of {path:?} would not survive the loss of {}: first add a chunkserver to that server's rack, or accept \
+                     the weaker protection with `gfs set DIRECTORY racks={after}` on the directory where the erasure code is set",
                     self.server,
                     count_of(u64::from(after) + 1, "rack"),
                 )));

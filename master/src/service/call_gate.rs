@@ -82,7 +82,7 @@ impl Authenticator for CallGate {
                 && !may_serve(&self.context)
             {
                 return Err(Error::unavailable(
-                    "this master can't check the token, because its volume has no recent update from the root group of masters",
+                    "this master can't check the token, because it serves a volume and has had no recent update from the root group (the cluster's main masters)",
                 ));
             }
             caller

@@ -327,7 +327,7 @@ impl Context {
         let view = self.view();
         let of_root = read::master(&view, MasterId::from_raw(1))?.map(|_| Group::ROOT);
         let group = own_volume(&view)?.map(|own| own.group).or(of_root);
-        let group = group.ok_or_else(|| Error::unavailable("this master is catching up"))?;
+        let group = group.ok_or_else(|| Error::unavailable("this master is still loading the metadata"))?;
         Ok(*self.group.get_or_init(|| group))
     }
 

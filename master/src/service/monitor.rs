@@ -129,7 +129,7 @@ impl Monitor {
             Err("no leader has answered within 3 s: is a majority of the masters running?")
         } else if !may_serve(&self.context) {
             Err(
-                "this volume has no recent update from the root group: check that the root group's masters are running and can reach this volume's masters",
+                "this volume has no recent update from the root group (the cluster's main masters): check that those masters are running and can reach this volume's masters",
             )
         } else {
             Ok(())

@@ -80,7 +80,7 @@ impl MasterConfig {
         }
         if self.volume.is_some() && self.access.invite_file.is_some() {
             return Err(Error::bad_argument(
-                "only the masters of the root group can keep invitations, and this master serves a volume: leave out --invite-file",
+                "--invite-file works only on the masters of the root group (the cluster's main masters), and this master serves a volume: leave out --invite-file",
             ));
         }
         match &self.start {

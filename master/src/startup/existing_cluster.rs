@@ -95,8 +95,8 @@ pub(crate) async fn check_no_cluster_at_address(
         cluster.map_or_else(|| "a secured cluster".to_owned(), |cluster| format!("cluster {cluster}"));
     Err(Error::bad_argument(format!(
         "a cluster exists already: {server} belongs to {cluster}, which has a master at {address}. If the disk of this \
-         master is not mounted, mount it. If its data is lost, start it with --join and the address of another master instead \
-         of --bootstrap. For a new cluster, first stop all servers of the old one"
+         master is not mounted, mount it. If this master's data is lost, start it with --join and the address of another master instead \
+         of --bootstrap. To create a new cluster, first stop all servers of the old one"
     )))
 }
 

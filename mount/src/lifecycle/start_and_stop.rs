@@ -66,7 +66,7 @@ pub enum MountError {
     /// Something is mounted at the directory.
     #[error(
         "{mounted} is mounted at {} already: {}", .point.display(),
-        if *is_gfs { "--replace takes its place without an outage, `umount` removes it" } else { "it is not a mount of gfs" }
+        if *is_gfs { "use --replace to take over that mount without an outage, or remove it with `umount`" } else { "it is not a mount of gfs" }
     )]
     Occupied {
         /// The mount point.
@@ -94,7 +94,7 @@ pub enum MountError {
     },
     /// Some writes did not reach the cluster. They are on the local disk.
     #[error(
-        "the cluster did not store all writes: they are kept in {}, and the next mount of this cluster for the same user stores them", .directory.display()
+        "the cluster did not store all writes: the unstored writes are kept in {}, and will be stored by the next mount of this cluster for the same user", .directory.display()
     )]
     Kept {
         /// The directory with the writes.

@@ -116,7 +116,7 @@ pub async fn answer_question(
         return Err(Error::wrong_cluster(cluster, &question.cluster));
     }
     if id != question.id {
-        return Err(Error::unavailable(format!("expected server {} here, but found {id}", question.id)));
+        return Err(Error::unavailable(format!("expected server {} at this address, not {id}", question.id)));
     }
     let control = CONTROL
         .get()

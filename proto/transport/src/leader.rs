@@ -357,7 +357,7 @@ impl MasterChannel {
         for address in self.addresses() {
             match self.fetch_and_remember_members(&address).await {
                 Ok(reply) if reply.leader.is_empty() => {
-                    last = Error::unavailable(format!("{address} knows no leader"));
+                    last = Error::unavailable(format!("the master {address} knows no leader"));
                 }
                 Ok(reply) => {
                     self.remember_leader_and_members(&reply);
@@ -437,7 +437,7 @@ impl KnownMasters {
         let mut free = learnt.filter(|(_, (address, _))| !is_needed(address)).map(|(at, _)| at);
         let Some(oldest) = free.next() else {
             return Err(Error::TooLarge {
-                what: "list of masters".into(),
+                what: "the list of masters".into(),
                 size: self.masters.len() as u64 + 1,
                 limit: MASTERS_MAX as u64,
             });

@@ -213,7 +213,9 @@ impl Links {
     ) -> Result<(Call, Duration)> {
         let length: usize = payload.iter().map(Bytes::len).sum();
         if length != frame.head.payload_length() as usize {
-            return Err(Error::bad_argument("the payload's length differs from the frame header's"));
+            return Err(Error::bad_argument(
+                "a message's data does not have the length that its header states",
+            ));
         }
         self.enqueue(peer, frame, || Body::Whole(payload.clone())).await
     }
@@ -227,9 +229,8 @@ impl Links {
             body
         };
         let (call, left) = self.enqueue(peer, &frame, body).await?;
-        let ends = ends.ok_or_else(|| {
-            Error::internal("a message to a chunkserver was about to be sent without its data")
-        })?;
+        let ends =
+            ends.ok_or_else(|| Error::internal("a message to a chunkserver was queued without its data"))?;
         Ok(Forward::new(call, ends, left, peer.server))
     }
 

@@ -475,7 +475,7 @@ impl Listener for TcpListener {
 /// Tries each address of the name in turn.
 async fn connect_unpaced(address: &str) -> io::Result<TcpStream> {
     let mut result =
-        Err(io::Error::new(io::ErrorKind::InvalidInput, "the host name could not resolve to any address"));
+        Err(io::Error::new(io::ErrorKind::InvalidInput, "the host name does not resolve to any address"));
     for address in tokio::net::lookup_host(address).await? {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
         result = async { socket.inspect(avoid_pacing)?.connect(address).await }.await;

@@ -104,7 +104,7 @@ pub enum Error {
     #[error("the lock of session {client} was released or lost: take it again")]
     LockLost { client: ClientId },
     /// The caller speaks another version of the protocol.
-    #[error("unsupported {what} version {found}, this server knows up to {known}: upgrade this server")]
+    #[error("unsupported {what} version {found} (this server supports up to {known}): upgrade this server")]
     UnsupportedVersion {
         /// The format whose version is not known.
         what: String,
@@ -143,7 +143,7 @@ pub enum Error {
     },
     /// Another group of masters has the entry. Nothing was done: the SDK asks that group.
     #[error(
-        "{} belongs to a volume, or lies outside of this one: use a program of release 0.6 or later (in Rust, the type `Gfs`)",
+        "{} is served by other masters, and this client does not support clusters with volumes: use a program of release 0.6 or later (in Rust, the type `Gfs`)",
         if path.is_empty() { asked_base.to_string() } else { path.clone() }
     )]
     Elsewhere {
@@ -159,7 +159,7 @@ pub enum Error {
     )]
     HasVolumes {},
     /// This master serves only a volume, and the call is for the root group.
-    #[error("this master serves only the volume {volume}: use the masters {} of the root group instead", root_masters.join(","))]
+    #[error("this master serves only the volume {volume}: use the cluster's main masters (the root group) instead: {}", root_masters.join(","))]
     IsVolume { volume: String, root_masters: Vec<String> },
     /// The message is meant for another cluster.
     #[error("wrong cluster: this is {ours}, the message is for {theirs}")]
@@ -210,7 +210,7 @@ pub enum Error {
         here: ChunkVersion,
     },
     /// A command to a chunkserver was sent by a leader that has been replaced.
-    #[error("refused a request of a former leader: its Raft term is {term}, but the newest is {seen}")]
+    #[error("refused a request of a former leader: its election term is {term}, but the newest is {seen}")]
     StaleTerm {
         /// The term of the order.
         term: Term,
@@ -297,7 +297,9 @@ pub enum Error {
     #[error("the file is being truncated, and {chunks_left} chunks are left to remove: try again later")]
     TruncationRuns { chunks_left: u32 },
     /// A snapshot of this tree is being made. Until it is finished, the names in the tree can't change.
-    #[error("a snapshot of {tree} is being made, {copied} entries and chunks copied so far: try again later")]
+    #[error(
+        "a snapshot of {tree} is being made ({copied} entries and chunks copied so far): try again later"
+    )]
     SnapshotRuns {
         tree: String,
         /// Number of names and chunks copied so far. A caller may wait for as long as this number grows.
@@ -315,7 +317,7 @@ pub enum Error {
 
     /// The disks of too many masters are nearly full.
     #[error(
-        "the disks of masters {:?} are nearly full: free some space there, or delete files, before you create new ones",
+        "the disks of masters {:?} are nearly full, so no new files can be created: free some space on those disks, or delete files in the cluster",
         master_names(.masters)
     )]
     MastersFull { masters: Vec<MasterId> },

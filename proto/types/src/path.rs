@@ -24,7 +24,7 @@ pub enum PathError {
     #[error("a path must start with '/'")]
     NotAbsolute,
     /// A name is empty, as in `/a//b` or `/a/`.
-    #[error("a name is empty")]
+    #[error("a name is empty, as in /a//b or /a/")]
     EmptyName,
     /// A name is `.` or `..`.
     #[error("'.' and '..' can't be names")]

@@ -149,7 +149,7 @@ async fn other_user(
     let user: String = fields.required("user")?;
     if context.viewer.name() == Some(&user) {
         return Err(Failure::new(format!(
-            "You are {user}, and would lock yourself out. Use the shell for that."
+            "You are logged in as {user}, and would lock yourself out with this change. To make it anyway, use the command line."
         )));
     }
     // `user add --replace` would make a user who is missing.

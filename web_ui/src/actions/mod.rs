@@ -54,7 +54,7 @@ pub(crate) enum Answer {
 
 async fn plan(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     if context.viewer.is_root_key() && !OF_ROOT_KEY.contains(&fields.text("do")) {
-        return Err(Failure::new("The root key can't do this. Log in with a token."));
+        return Err(Failure::new("The S3 root key can't do this. Log in with a token."));
     }
     for name in ["path", "in"] {
         if fields.has(name) {

@@ -33,7 +33,7 @@ pub(super) fn show(
 ) -> Markup {
     let servers = match servers {
         _ if overview.leader.is_empty() => Err(health_checks::list(overview, viewer)),
-        None => Err(parts::note(Color::Grey, "The leader has not listed the disks in time.")),
+        None => Err(parts::note(Color::Grey, "The leader did not send the list of disks in time.")),
         Some(answer) => answer.map_err(|error| parts::note(Color::Grey, &error.to_string())),
     };
     let servers = match servers {

@@ -124,11 +124,11 @@ impl Guard {
     fn enter(&self, request: &Parts, code: &str, has_cookie: bool) -> Box<Response<String>> {
         // A browser may fetch a link while it is typed, and throw the answer away.
         if header_of(request, "sec-purpose").contains("prefetch") {
-            return refuse("This link can't be prefetched.");
+            return refuse("The browser may not prefetch this link. Open it directly.");
         }
         if !has_cookie && (!is_same(&self.code, code) || self.is_code_used.swap(true, Ordering::SeqCst)) {
             return refuse(
-                "This link works once, and was used already. If that was not you, stop the program that printed it. `gfs ui` prints a new one.",
+                "This link works once, and was used already. If you did not use it yourself, stop the program that printed the link. `gfs ui` prints a new link.",
             );
         }
         // No redirect: after a click on another website, the browser would follow it without the cookie.

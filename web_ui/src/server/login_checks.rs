@@ -65,7 +65,7 @@ impl LoginChecks {
         };
         if is_key && self.wrong_keys.are_too_many(peer, Instant::now()) {
             let problem =
-                "Too many logins have failed. Try the key again in a minute, or log in with a token.";
+                "Too many logins have failed. Try the root key again in a minute, or log in with a token.";
             return Err(refusal(StatusCode::TOO_MANY_REQUESTS, problem));
         }
         match cluster.log_in(credentials).await {

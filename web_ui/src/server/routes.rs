@@ -84,7 +84,7 @@ async fn in_time(
         volumes.filter(|volume| volume.leader.is_empty()).map(|volume| &*volume.path).collect();
     let next = "are unavailable meanwhile, but not deleted. The overview says what to do.";
     Err(Failure::new(match &silent[..] {
-        [] => "The cluster does not answer. The overview may say why.".to_owned(),
+        [] => "The cluster does not answer. The overview page may say why.".to_owned(),
         [one] => format!("The volume {one} does not answer. Its files {next}"),
         several => format!("The volumes {} don't answer. Their files {next}", several.join(", ")),
     }))
@@ -233,7 +233,7 @@ impl Page {
         if !self.guard.take_form_key(fields.text("key")) {
             return refusal(
                 StatusCode::CONFLICT,
-                "This form was sent already, or is too old. Check whether its change was made.",
+                "This form was sent already, or is too old. Check whether the change that you asked for was made.",
             );
         }
         let action = self.actions.clone().spawn(Timing::of_operation("page").scope(async move {

@@ -27,7 +27,7 @@ fn version_never_goes_back() {
             store v2 s1,s2 -> REFUSED c7: v2 was requested, but the replica has version v3
             store v4 s1,s2 base s1 -> Joiner
             collect v4 -> adopted v0, n0 mutations, 0 bytes
-            store v5 s1,s3 -> REFUSED bad argument: the master's list of replicas for chunk c7 lacks this chunkserver or names no primary replica"#]],
+            store v5 s1,s3 -> REFUSED bad argument: the master sent an invalid list of replicas for chunk c7: the list does not include this chunkserver, or it names no primary replica"#]],
     );
     // A base member must have a replica.
     assert!(Bench::new(2).run("store v2 s1,s2").starts_with("REFUSED c7: no such chunk"));
@@ -184,7 +184,7 @@ fn silent_member_is_blamed_only_if_others_answer() {
          append r3 10",
         &expect![[r#"
             fail s2 silent -> -
-            append r3 10 -> REFUSED a write to another replica of chunk c7 has failed, so the chunk's primary replica is busy: try again later
+            append r3 10 -> REFUSED a write to one replica has failed, and new writes must wait until the replicas are synchronized again, so chunk c7 is busy: try again later
             activate v1 -> ok
             fail s3 silent -> c7: the chunk's primary replica can't reach any other replica
             activate v1 -> REFUSED c7: the chunk's primary replica can't reach any other replica
@@ -317,9 +317,9 @@ fn given_up_request_is_refused() {
          outcome r77
          append r78 10",
         &expect![[r#"
-            append r77 10 -> REFUSED bad argument: request k1:77 was given up by its client, which no longer waits for it, so it is not executed
-            write r77 0 10 -> REFUSED bad argument: request k1:77 was given up by its client, which no longer waits for it, so it is not executed
-            outcome r77 -> REFUSED bad argument: request k1:77 was given up by its client, which no longer waits for it, so it is not executed
+            append r77 10 -> REFUSED bad argument: request k1:77 is refused, because its client has already given up waiting for it
+            write r77 0 10 -> REFUSED bad argument: request k1:77 is refused, because its client has already given up waiting for it
+            outcome r77 -> REFUSED bad argument: request k1:77 is refused, because its client has already given up waiting for it
             append r78 10 -> n1 at 0"#]],
     );
 }

@@ -88,7 +88,7 @@ impl Chunkserver {
             let (version, adopted) = (parse_version(order.version)?, description.source_version());
             if version <= adopted {
                 return Err(Error::bad_argument(format!(
-                    "can't convert {original} back to replicas at version {version}: its shards were made from that version or a newer one"
+                    "can't convert the erasure-coded chunk {original} back to replicas: the requested chunk version {version} must be newer than the version from which the shards were made"
                 )));
             }
             let meta =

@@ -44,7 +44,7 @@ impl Chunkserver {
         if content.requests.len() > CODED_REQUESTS_MAX {
             let (size, limit) = (content.requests.len() as u64, CODED_REQUESTS_MAX as u64);
             return Err(Error::TooLarge {
-                what: format!("the number of recent write requests that chunk {handle} remembers"),
+                what: format!("the chunk can't be erasure coded yet: the list of recent writes to {handle}"),
                 size,
                 limit,
             });

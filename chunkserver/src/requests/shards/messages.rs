@@ -14,7 +14,7 @@ pub(super) fn parse_shard(handle: u64, index: u32) -> Result<ShardHandle> {
 
 pub(super) fn parse_hash(bytes: &[u8]) -> Result<DescriptionHash> {
     DescriptionHash::from_slice(bytes)
-        .ok_or_else(|| Error::bad_argument("the hash of a shard's description must have 32 bytes"))
+        .ok_or_else(|| Error::bad_argument("the hash of a shard's metadata must be 32 bytes long"))
 }
 
 pub(super) fn parse_summary_hash(summary: Option<&pb::DescriptionSummary>) -> Result<DescriptionHash> {

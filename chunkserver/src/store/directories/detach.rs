@@ -40,7 +40,7 @@ pub(crate) fn detach(
     let lock = lock.map_err(|error| Error::failed(directory, "opening", &error))?;
     let _lock = lock.ok_or_else(|| Error::Locked { disk: disk() })?;
     let identity = load()?;
-    forget_keys().map_err(|error| Error::failed(directory, "removing the keys of its server", &error))?;
+    forget_keys().map_err(|error| Error::failed(directory, "removing the chunkserver's keys", &error))?;
     files.sync_directory(directory).map_err(|error| Error::failed(directory, "syncing", &error))?;
     identity.detached(Uuid::from_bytes(random.bits128())).save(files, directory)
 }

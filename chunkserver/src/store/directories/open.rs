@@ -227,7 +227,7 @@ pub(super) fn lock_directory(unwatched: &Arc<dyn Files>, path: &Path) -> Result<
     }
     if has_chunks_without_table(files, path).map_err(failed)? {
         let cause =
-            "it has chunks, but its files `table-*` are missing, which list them: don't erase the disk, and put those files back".into();
+            "it contains chunks, but its files `table-*` are missing. These files list the chunks, so put them back, and don't erase the disk".into();
         return Err(Error::DiskFailed { disk: disk(), cause });
     }
     files.sync_directory(path).map_err(failed)?;

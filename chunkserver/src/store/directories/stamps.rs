@@ -81,7 +81,7 @@ impl Store {
         let unknown = || {
             Error::DiskFailed {
             disk: directory.to_string(),
-            cause: "the master reported this data directory as outdated, but this chunkserver has no data directory with this id".into(),
+            cause: "the master reported that the data directory with this id is outdated, but the chunkserver has no such directory".into(),
         }
         };
         let disk = self.inner.disks.get(index.unwrap_or(usize::MAX)).ok_or_else(unknown)?;

@@ -69,7 +69,7 @@ impl Store {
         assert!(volumes.is_sorted_by(|one, next| one.group < next.group), "the volumes are out of order");
         // Don't wait: a thread that waits for a hanging disk may hold this lock.
         let _only_writer = self.inner.identity_writer.try_lock().ok_or(Error::Busy {
-            what: "another thread is updating the data directory's file `identity`, so that file",
+            what: "the data directory's file `identity`, which another thread is updating,",
         })?;
         let identities = self.inner.identities.lock().clone();
         for (index, identity) in &identities {
@@ -78,7 +78,7 @@ impl Store {
             };
             if let Some(stored) = identity.volumes.iter().find(|stored| !is_kept(stored)) {
                 let reason = format!(
-                    "this data directory has recorded {} with the cluster id {}, which the masters' list of volumes does not contain",
+                    "this data directory was used for {} (cluster id {}), but the masters list no metadata volume with that number and id",
                     stored.group, stored.cluster
                 );
                 return Err(Error::WrongDirectory { disk: self.inner.disks[*index].name(), reason });

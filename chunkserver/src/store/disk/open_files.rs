@@ -208,7 +208,7 @@ impl TrackedFile {
     fn sync(&self, sync: impl FnOnce(&dyn File) -> io::Result<()>) -> io::Result<()> {
         let mut lost = self.sync_failed.lock();
         if *lost {
-            return Err(io::Error::other("an earlier sync failed"));
+            return Err(io::Error::other("an earlier sync of this file failed, so written data may be lost"));
         }
         self.unsynced.store(false, Ordering::SeqCst);
         self.from.store(u64::MAX, Ordering::Relaxed);

@@ -30,7 +30,7 @@ impl Log {
         let cost = max_record_bytes(bytes, self.shared.sizes);
         if cost > self.cost_max {
             return Err(Error::Busy {
-                what: "this write is larger than the write-ahead log can take, so the log",
+                what: "the write is too large for the chunkserver's write-ahead log, so the log",
             });
         }
         let mut queue = self.shared.queue.lock();

@@ -50,6 +50,6 @@ impl Log {
         };
         let goes_on =
             MutexGuard::unlocked(queue, || self.write_one_batch() || (inline_writer.inline.make_room)());
-        if goes_on { Ok(()) } else { Err(Error::Busy { what: "the write-ahead log, which is full," }) }
+        if goes_on { Ok(()) } else { Err(Error::Busy { what: "the chunkserver's write-ahead log" }) }
     }
 }

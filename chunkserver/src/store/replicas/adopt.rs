@@ -228,7 +228,7 @@ impl Adoption {
     pub fn commit(mut self) -> Result<ReplicaState> {
         let handle = self.chunk.handle;
         if !self.missing.is_empty() {
-            return Err(Error::BadContent { handle, what: "the copy is incomplete" });
+            return Err(Error::BadContent { handle, what: "some blocks of the replica were not copied" });
         }
         let disk = self.disk.clone();
         let chunk = self.chunk.clone();

@@ -140,7 +140,7 @@ fn check_mutation(chunk: &Chunk, state: &State, mutation: &Mutation, limit: u32)
         // would be refused when it is read from the disk.
         if meta.content.requests.len() + 2 > REQUESTS_MAX {
             return Err(Error::Busy {
-                what: "the chunk's list of recent writes has reached its limit, so the chunk",
+                what: "the chunk takes no new writes for now, because its list of recent writes",
             });
         }
     }

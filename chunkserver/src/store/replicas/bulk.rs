@@ -36,11 +36,14 @@ impl Store {
         if !is_whole || state.meta.adopted != confirmed || !state.is_at_rest() {
             return Err(Error::BadContent {
                 handle,
-                what: "this replica may differ from the other replicas, so it can't be handled in a batch of small chunks",
+                what: "this replica may differ from the other replicas, so it must be repaired separately, and not in a batch with other small chunks",
             });
         }
         if state.meta.content.block_crcs.len() != 1 {
-            return Err(Error::BadContent { handle, what: "its size does not fit a pack file" });
+            return Err(Error::BadContent {
+                handle,
+                what: "the chunk has a size that is not allowed when small chunks are copied in a batch",
+            });
         }
         let content = std::mem::take(&mut state.meta.content);
         adopt_as_committed(&mut state.meta, version, content);
@@ -72,7 +75,10 @@ impl Store {
         let disk = self.disk_for_new_replica()?;
         check_content(handle, &content, disk.options.chunk_bytes_max.raw())?;
         if !disk.packs.accepts(content.length) || data.len() != content.length as usize {
-            return Err(Error::BadContent { handle, what: "its size does not fit a pack file" });
+            return Err(Error::BadContent {
+                handle,
+                what: "the chunk has a size that is not allowed when small chunks are copied in a batch",
+            });
         }
         if content.block_crcs != [crc32fast::hash(&data)] {
             return Err(Error::Corrupt { handle, block: 0 });

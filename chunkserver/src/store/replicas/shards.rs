@@ -90,7 +90,7 @@ impl Store {
         }
         let only_writer = self.inner.identity_writer.try_lock_for(IDENTITY_TIMEOUT);
         let _only_writer = only_writer.ok_or(Error::Busy {
-            what: "another thread is updating the data directory's file `identity`, so that file",
+            what: "the data directory's file `identity`, which another thread is updating,",
         })?;
         let identities = self.inner.identities.lock().clone();
         let mut identities = identities.into_iter().enumerate();

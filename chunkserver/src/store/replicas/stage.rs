@@ -137,7 +137,7 @@ impl StagedPiece {
     /// Makes the bytes durable. This takes long, so it is apart from the commit, for which the caller holds a lock.
     pub(crate) fn sync(self) -> Result<SyncedPiece> {
         if self.missing_bytes() > 0 {
-            return Err(Error::BadContent { handle: self.handle, what: "the copy is incomplete" });
+            return Err(Error::BadContent { handle: self.handle, what: "some blocks were not copied" });
         }
         match &self.target {
             Target::New(replacement) => replacement.sync(&self.disk)?,

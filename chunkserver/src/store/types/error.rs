@@ -33,7 +33,7 @@ pub enum Error {
     #[error("{handle}: the replica is not up to date with chunk version {version} yet")]
     NotAdopted { handle: ChunkHandle, version: ChunkVersion },
     /// The replica has adopted the content of this version before. It does so only once per version.
-    #[error("{handle}: the replica is already up to date with {version}")]
+    #[error("{handle}: the replica already has chunk version {version}, and needs no resynchronization")]
     AlreadyAdopted { handle: ChunkHandle, version: ChunkVersion },
     /// A newer version or another adoption replaced this adoption.
     #[error("{handle}: the resynchronization of this replica was cancelled, because a newer one has started")]
@@ -53,7 +53,7 @@ pub enum Error {
     #[error("{handle}: the chunk is sealed and takes no more appends")]
     Sealed { handle: ChunkHandle },
     /// The range ends past the end of the chunk or of its content.
-    #[error("{handle}: {length} bytes at offset {offset} reach past the end at {end}")]
+    #[error("{handle}: can't access {length} bytes at offset {offset}: the chunk ends at {end}")]
     OutOfRange {
         handle: ChunkHandle,
         offset: u64,
@@ -115,7 +115,9 @@ pub enum Error {
         reason: String,
     },
     /// The directory was written by a newer version of this program.
-    #[error("{disk}: has format {found}, but this version reads only up to {known}: start a newer version")]
+    #[error(
+        "{disk}: has format {found}, but this gfs reads only formats up to {known}: start a newer version"
+    )]
     NewerFormat {
         disk: String,
         found: u32,

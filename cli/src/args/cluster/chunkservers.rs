@@ -106,7 +106,7 @@ impl ServerMaintenance {
         }
         parse_server(&self.server)
             .map(MaintenanceTarget::Server)
-            .map_err(|why| format!("{why}, or add --rack"))
+            .map_err(|why| format!("{why}; if you mean a rack, add --rack"))
     }
 }
 

@@ -103,6 +103,6 @@ fn parse_cors(text: &str) -> Result<CorsDefault, String> {
     match text.trim().to_ascii_lowercase().as_str() {
         "signed" => Ok(CorsDefault::Signed),
         "all" => Ok(CorsDefault::All),
-        _ => Err("write signed or all; `aws s3api put-bucket-cors` allows single websites".to_owned()),
+        _ => Err("write signed or all; to allow one website, use `aws s3api put-bucket-cors`".to_owned()),
     }
 }

@@ -114,7 +114,7 @@ async fn replace_administrator(fs: &Gfs, name: &str) -> Result<NewLogin> {
                 user_and_invite::describe_rights(&other)
             );
             let step =
-                format!("choose another --name; `gfs user add {name} --replace` gives this user a new token");
+                format!("choose another --name, or run `gfs user add {name} --replace` for a new token");
             return Err(exit::error_with_advice(exit::EXISTS, what, step));
         }
         Some(administrator) => administrator,

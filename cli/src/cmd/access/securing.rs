@@ -154,7 +154,7 @@ async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
     settings.masters = master_certificate::addresses(&data, &settings.masters)?;
     let session = Session::connect_as_master(settings.clone(), &data).await?;
     if session.fs.identity().await?.mode == AccessMode::Closed {
-        return Err(usage_error("the cluster is secured already: `gfs login --data DIR` logs you in"));
+        return Err(usage_error("the cluster is secured already: to log in, run `gfs login --data DIR`"));
     }
     let details = session.fs.admin().partial_cluster_details().await?;
     if !args.yes {
@@ -168,7 +168,7 @@ async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
 
     let name = login::name_of_this_login();
     let token = login::make_administrator(&data, &settings.masters, &name, settings.timeout).await;
-    let token = token.context("the cluster's keys were created, but the login failed (to repeat it, run `gfs login --data DIR`)")?.token;
+    let token = token.context("the cluster's keys were created, but the login failed (to try the login again, run `gfs login --data DIR`)")?.token;
     login::save_token(&file, &token)?;
     let servers: Vec<u64> = servers.iter().map(|server| server.raw()).collect();
     let file = file.display().to_string();
@@ -218,7 +218,7 @@ async fn prepare_with_proof(session: &Session, data: &Path, servers: &[ServerId]
     let proof = gfs_proto::access::random_secret()?;
     let path = gfs_proto::access::proof_path(data, &proof);
     std::fs::File::create_new(&path)
-        .with_context(|| format!("can't write in {}: run this as the user of the master", data.display()))?;
+        .with_context(|| format!("can't write in {}: run this as the master's Unix user", data.display()))?;
     let prepared = session.fs.admin().prepare_access(&proof, servers).await;
     std::fs::remove_file(&path).with_context(|| path.display().to_string())?;
     let step = "--data must be the directory of a running master of this cluster";

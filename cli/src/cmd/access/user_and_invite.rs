@@ -75,7 +75,7 @@ async fn add(session: &Session, args: &UserAdd) -> Result<()> {
 
 /// Fails if a volume may still accept a token that was replaced.
 pub(crate) async fn await_end_of_old_token(fs: &Gfs) -> Result<()> {
-    let step = "the new token is valid; that volume stops accepting the old token as soon as its masters answer again, and within ten minutes at the latest";
+    let step = "the new token is valid already. The volume that did not answer may still accept the old token until its masters can be reached again, but for ten minutes at most";
     fs.admin().await_volumes().await.map_err(|error| exit::with_advice(error, step))
 }
 
@@ -109,7 +109,7 @@ fn describe_user(args: &UserAdd, old: Option<User>) -> Result<User> {
     {
         let (path, kind) = (escape_controls(path), user.kind.name());
         return Err(usage_error(format!(
-            "a token of the kind {kind} can't be confined to {path}: make a plain user or a host, or add --no-directory"
+            "a token of the kind {kind} can't be confined to {path}: only ordinary users and hosts can be confined. Choose one of these kinds, or add --no-directory"
         )));
     }
     Ok(user)
@@ -154,7 +154,7 @@ fn describe_new_user(args: &UserAdd) -> Result<User> {
         (None, None) if kind != UserKind::User => 0,
         (None, None) => {
             return Err(usage_error(format!(
-                "this machine has no account {}: give the owner of its files with --uid N",
+                "this machine has no account {}, so the new user's uid is unknown: add --uid N",
                 args.name
             )));
         }

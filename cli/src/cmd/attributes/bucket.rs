@@ -118,7 +118,7 @@ impl Report {
             return Self(read.await);
         }
         let read = tokio::time::timeout(ROOT_GROUP_TIMEOUT, read).await;
-        Self(read.unwrap_or_else(|_| Err(anyhow!("the masters of the root group don't answer"))))
+        Self(read.unwrap_or_else(|_| Err(anyhow!("the cluster's main masters don't answer"))))
     }
 
     pub(super) fn as_json(&self) -> Option<BucketJson<'_>> {
@@ -182,7 +182,7 @@ pub(super) async fn change(fs: &Gfs, path: &str, entry: &Attributes, changes: &[
     }
     if !may_use_settings(fs).await? {
         return Err(anyhow!(
-            "only administrators can change the settings expire and public: ask one, or use S3 with a key from `gfs key create --manage {}`",
+            "only administrators can change the settings `expire` and `public`: ask an administrator, or change them through the S3 API with a key from `gfs key create --manage {}`",
             shell_quote(path)
         ));
     }

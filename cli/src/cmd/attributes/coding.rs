@@ -15,7 +15,7 @@ pub(super) async fn change(fs: &Gfs, path: &str, entry: &Attributes, settings: &
         return Ok(());
     }
     if !entry.is_directory() {
-        return Err(usage_error(format!("{path} is not a directory: set the code on a directory above it")));
+        return Err(usage_error(format!("{path} is not a directory: erasure codes are set on directories")));
     }
     let coding = merge(fs.own_usage(entry).await?.coding, settings).map_err(usage_error)?;
     fs.change(entry, Changes::new().coding(coding)).await.map_err(|error| error.named(path))?;
@@ -43,7 +43,7 @@ fn merge(present: Option<Coding>, settings: &[Setting]) -> Result<Option<Coding>
             Ok(Some(coding.after(after.unwrap_or(coding.after)).racks(racks.unwrap_or(coding.racks))))
         }
         None if after.is_none() && racks.is_none() => Ok(coding),
-        None => Err("the settings after and racks need an erasure code: add one, such as code=4+2"),
+        None => Err("the settings `after` and `racks` need an erasure code: add one, such as code=4+2"),
     }
 }
 

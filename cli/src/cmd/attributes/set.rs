@@ -61,7 +61,7 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
         }
         let top = fs.attributes(path).await?;
         if !top.is_directory() && has(Setting::is_limit) {
-            return Err(usage_error(format!("{path} is not a directory: only directories have limits")));
+            return Err(usage_error(format!("{path} is not a directory: only directories have quotas")));
         }
         if change_privacy(fs, path, &args.changes).await? == Some(true) && !session.json {
             note_open_entries(fs, path).await;
@@ -133,7 +133,7 @@ async fn note_volumes_below(fs: &Gfs, directory: &Attributes) {
 pub(crate) async fn change_one(fs: &Gfs, args: &Set, id: EntryId) -> Result<()> {
     let entry = fs.attributes(&args.path).await?;
     if entry.id != id {
-        bail!("{} was replaced meanwhile: try again", args.path);
+        bail!("{} was replaced meanwhile by another file or directory: try again", args.path);
     }
     change_privacy(fs, &args.path, &args.changes).await?;
     coding::change(fs, &args.path, &entry, &args.changes).await?;

@@ -60,7 +60,7 @@ pub(crate) async fn backup(session: &Session, args: &Backup) -> Result<()> {
     if args.file == Path::new("-") {
         if !volumes().is_empty() {
             return Err(usage_error(
-                "this cluster has volumes, and the standard output holds the backup of only one group: give a file, or \
+                "this cluster has volumes, each with its own backup, and the standard output can take only one backup: give a file, or \
                  run this with --volume / and with --volume PATH for each volume",
             ));
         }
@@ -119,7 +119,7 @@ async fn refuse_unlisted_volumes(admin: &Admin) -> Result<()> {
     let unlisted = admin.unlisted_volumes().await.unwrap_or_default();
     let Some(volume) = unlisted.first() else { return Ok(()) };
     let what = format!(
-        "the backup lacks the volume {}, which is missing from the root group's list of volumes",
+        "the backup lacks the volume {}, because the cluster's main masters don't list that volume",
         escape_controls(&volume.path)
     );
     Err(error_with_advice(
@@ -310,7 +310,7 @@ pub(crate) async fn restore(top: &TopSettings, args: &Restore) -> Result<()> {
     }
     if args.invited.is_some() {
         return Err(usage_error(
-            "--invited is for the backup of a volume, but this is a backup of the root group",
+            "--invited is only for the backup of a metadata volume, but this is a backup of the cluster's main masters: leave out --invited",
         ));
     }
     let access = if args.closed { raft::RestoredAccess::Closed } else { raft::RestoredAccess::AsInBackup };

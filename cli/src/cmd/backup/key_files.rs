@@ -104,7 +104,7 @@ fn read_keys<Key>(file: &Path, parse: fn(&str) -> Option<Key>, step: &str) -> Re
 /// Refuses a private key given instead of a file name, so that no later error message prints the key.
 fn refuse_secret_in_flag(text: &str) -> Result<()> {
     if text.trim().to_ascii_uppercase().starts_with("AGE-SECRET-KEY-") {
-        return Err(usage_error("put a private key into a file: other users can see the command line"));
+        return Err(usage_error("put the private key into a file: other users can see command lines"));
     }
     Ok(())
 }

@@ -53,11 +53,11 @@ pub(super) async fn restore(
 ) -> Result<()> {
     if args.closed {
         return Err(usage_error(format!(
-            "this is the backup of the volume {path}, and a volume takes its security from the root group: leave out --secured"
+            "this is the backup of the volume {path}, and a volume always uses the security settings of its cluster: leave out --secured"
         )));
     }
     if args.file == Path::new("-") && args.invited.as_deref() == Some(Path::new(invitation::ASK)) {
-        return Err(usage_error("the backup comes from the standard input, so --invited needs a file"));
+        return Err(usage_error("the backup already uses the standard input: give --invited a file"));
     }
     let invited = invitation::source(args.invited.as_deref(), &[data.to_owned()])?;
     let given =
@@ -87,7 +87,7 @@ pub(super) async fn restore(
         let error = anyhow::Error::from(error);
         let what =
             format!("the backup of {path} is intact, but was not restored: {}", exit::message_of(&error));
-        let step = "check that the masters of the root group run at the addresses in --masters; a secured cluster also \
+        let step = "check that the cluster's main masters (the root group) run at the addresses in --masters; a secured cluster also \
                     needs --invited with the invitation that `gfs invite master` prints";
         return Err(error_with_advice(exit::code_of(&error), what, step));
     }

@@ -256,7 +256,7 @@ pub(crate) async fn ok_to_stop(session: &Session, args: &OkToStop) -> Result<()>
         return Ok(());
     }
     let what = format!(
-        "no: if these servers stopped, {} could not be read, and {} would have too few replicas",
+        "not safe to stop: without these servers, {} could not be read, and {} would have too few replicas",
         gfs_proto::text::count_of(check.unreadable, "chunk"),
         check.below
     );

@@ -36,7 +36,7 @@ pub(crate) async fn run(session: &Session, _: &ClusterCompare) -> Result<()> {
     if let Some(odd) = status.odd_masters.first() {
         let name = MasterId::from_raw(*odd).name();
         let step = format!(
-            "replace it: `gfs master remove {name}`, and start it with an empty directory and --join; then compare again"
+            "replace this master: run `gfs master remove {name}`, start the master again with an empty data directory and --join, and then compare again"
         );
         return Err(error_with_advice(
             exit::CORRUPTION,
@@ -46,7 +46,7 @@ pub(crate) async fn run(session: &Session, _: &ClusterCompare) -> Result<()> {
     }
     if !comparison.silent_masters.is_empty() {
         let what =
-            format!("{} did not answer, so not all states were compared", names(&comparison.silent_masters));
+            format!("{} did not answer, so not all masters were compared", names(&comparison.silent_masters));
         let step = "`gfs master list` shows which master is down or behind: start it or wait for it, and compare again";
         return Err(error_with_advice(exit::UNAVAILABLE, what, step));
     }
@@ -55,7 +55,7 @@ pub(crate) async fn run(session: &Session, _: &ClusterCompare) -> Result<()> {
             "see \"No master is named\" in docs/run/self-checks.md; a backup from before the fault is intact";
         return Err(error_with_advice(
             exit::CORRUPTION,
-            "the masters' metadata has faults, and no master can be blamed for them: the comparison does not single one out",
+            "the masters' metadata has faults, but no master can be blamed: the comparison can't tell which master has caused them",
             step,
         ));
     }

@@ -329,7 +329,7 @@ async fn recover(top: &TopSettings, args: &MasterRecover) -> Result<()> {
     if let Some(running) = quorum_advice::find_running_master(net, &others, survivor.cluster).await {
         let what = format!("another master of this cluster runs at {running}");
         let step = format!(
-            "start the missing masters if you can; if too few are left, stop {running}, too, and recover the master with the \
+            "start the missing masters if you can; if too few are left, stop {running}, too, and run this command on the master that has the \
              highest term and log entry"
         );
         return Err(exit::error_with_advice(exit::OTHER, what, step));

@@ -33,7 +33,7 @@ pub(crate) fn run(top: &TopSettings, args: &Calls) -> Result<()> {
     }
     if !has_records && records.gaps().damaged_bytes > 0 {
         return Err(usage_error(
-            "this is not a call log that this release can read: name the data directory of a server that runs with --call-log",
+            "this release can't read the path as a call log (a server's record of requests): name the data directory of a server that runs with --call-log",
         ));
     }
     if let Some(gaps) = records.gaps().describe() {

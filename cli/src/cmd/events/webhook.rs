@@ -110,7 +110,7 @@ async fn skip(session: &Session, args: &WebhookSkip) -> Result<()> {
     let failing =
         queues.iter().find(|queue| queue.webhook == *name && queue.path == path && !queue.error.is_empty());
     let Some(queue) = failing else {
-        let what = format!("the webhook {name:?} has no failing event of {path:?}");
+        let what = format!("the webhook {name:?} has no failed delivery for the bucket {path:?}");
         return Err(error_with_advice(
             NOT_FOUND,
             what,
@@ -134,7 +134,7 @@ async fn remove(session: &Session, args: &WebhookRemove) -> Result<()> {
         return Err(error_with_advice(
             USAGE,
             what,
-            "add --force to remove their rules and waiting events, too",
+            "add --force to remove the webhook together with the buckets' notification rules for it and its undelivered events",
         ));
     }
     match webhooks::remove(&session.fs, name).await {

@@ -16,7 +16,7 @@ use crate::files::remote_temp_entry::{remote_temporary_path_beside, rename_over_
 pub(crate) async fn run(session: &Session, args: &Ln) -> Result<()> {
     let fs = &session.fs;
     let Some((typed_target, sources)) = args.paths.split_last() else {
-        return Err(usage_error("nothing to link to"));
+        return Err(usage_error("give the path to link to, and the path of the new link"));
     };
     let target = normalize_path(typed_target);
     let is_into_directory = is_target_directory(fs, args, typed_target, &target).await?;
@@ -69,6 +69,6 @@ async fn create_link(fs: &Gfs, args: &Ln, source: &str, target: &str) -> Result<
 fn explain_refusal(error: Error) -> anyhow::Error {
     exit::advise!(error,
         IsADirectory | HoldsVolume => "a directory can't have hard links; -s makes a symbolic link to it",
-        CrossesVolumes => "-s makes a symbolic link, which may lead to another volume",
+        CrossesVolumes => "-s makes a symbolic link, which can point into another volume",
     )
 }

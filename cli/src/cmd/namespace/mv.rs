@@ -15,7 +15,7 @@ use crate::output::results::FileResult;
 pub(crate) async fn run(session: &Session, args: &Mv) -> Result<()> {
     let fs = &session.fs;
     let Some((typed_target, sources)) = args.paths.split_last() else {
-        return Err(usage_error("nothing to move"));
+        return Err(usage_error("give the path to move, and its destination"));
     };
     let target = normalize_path(typed_target);
     let existing = fs.attributes(&target).await.if_found()?;

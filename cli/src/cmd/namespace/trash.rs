@@ -25,7 +25,7 @@ pub(super) fn trash_id(path: &str, id: Option<VersionId>) -> Result<Option<u64>>
         Some(VersionId::File(id)) => Ok(Some(id.raw())),
         Some(other @ (VersionId::Null | VersionId::Marker(_))) => Err(error_with_advice(
             exit::NOT_FOUND,
-            format!("{path}: nothing deleted has the id {other}"),
+            format!("{path}: the trash has no entry with the id {other}"),
             "`gfs ls --versions` and `gfs trash list` show the ids",
         )),
     }
@@ -85,7 +85,7 @@ pub(super) async fn not_in_trash_error(
         if let Some(whole) = session.fs.trash(above).newest().await? {
             let deleted = show_date_from_ms(whole.deleted.raw());
             let what = format!(
-                "{path}: not in the trash on its own; {above} was deleted as a whole on {deleted} UTC"
+                "{path}: not in the trash as a separate entry, but its directory {above} was deleted as a whole on {deleted} UTC"
             );
             let word = shell_quote(above);
             let step = format!("`gfs undelete {word}` restores all of it (--to PATH restores it elsewhere)");

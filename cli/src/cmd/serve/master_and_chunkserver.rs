@@ -94,7 +94,7 @@ pub(crate) async fn watch_chunkserver(flags: &args::WatchChunkserver) -> Result<
 pub(crate) fn create_data_directory(dir: &Path) -> Result<()> {
     gfs_proto::files::create_private_directory(dir).map_err(|error| {
         let step = if error.kind() == ErrorKind::PermissionDenied {
-            ": if its disk is not mounted, mount it; otherwise make it as root, and give it to the user who runs this server"
+            ": if the directory's disk is not mounted, mount it; otherwise create the directory as root, and make the user who runs this server its owner"
         } else {
             ""
         };

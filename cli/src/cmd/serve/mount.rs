@@ -152,7 +152,7 @@ async fn serve_then_save_and_unmount(mut mount: Mount, mut stop: StopSignal) -> 
 /// The error if the user has swapped the arguments, and given the mount point before the cluster's directory.
 fn swapped_arguments_error(directory: &str, point: &Path) -> anyhow::Error {
     let what = format!("{directory}: not found in the cluster");
-    let step = format!("the directory of the cluster comes first: gfs mount {} {directory}", point.display());
+    let step = format!("put the cluster's directory first: gfs mount {} {directory}", point.display());
     error_with_advice(exit::NOT_FOUND, what, step)
 }
 

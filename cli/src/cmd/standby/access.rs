@@ -43,7 +43,7 @@ impl Access {
         let text = render(&self.description, &self.root, Secrets::Include);
         anyhow::ensure!(
             text.len() <= FILE_BYTES_MAX,
-            "the users, keys and bucket settings take more than {} MiB",
+            "the users, keys and bucket settings take more than {} MiB, which is too much to copy to the standby",
             FILE_BYTES_MAX >> 20
         );
         Self::parse("the description of the primary", text.as_bytes(), &self.root).map(|_| text)

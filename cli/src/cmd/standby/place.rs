@@ -39,7 +39,7 @@ impl Placement<'_> {
         match self.fs.attributes(path).await.if_found()? {
             Some(present) if !present.is_directory() => Err(with_advice(
                 Cause::NotADirectory { path: path.clone() }.into(),
-                "move it away with `gfs mv`, and promote again",
+                "move that entry away with `gfs mv`, then run `gfs standby promote` again",
             )),
             present => Ok(present),
         }
@@ -94,7 +94,7 @@ impl Placement<'_> {
                 let set = fs
                     .set_versioning(&own, if *is_suspended { Versioning::Suspended } else { Versioning::On })
                     .await;
-                set.with_context(|| format!("can't turn on the versions of {own}"))?;
+                set.with_context(|| format!("can't turn on versioning for {own}"))?;
             }
         }
         Ok(())
@@ -183,6 +183,6 @@ impl Placement<'_> {
             set = self.fs.set_object_lock(self.make_closed_directories(top, below).await?.id, lock).await;
             self.narrow_buckets_in(top).await?;
         }
-        set.map(drop).with_context(|| format!("can't lock {path}"))
+        set.map(drop).with_context(|| format!("can't set the object lock of {path}"))
     }
 }

@@ -72,7 +72,7 @@ pub(super) async fn run(session: &Session, args: &StandbyPromote) -> Result<()> 
         return Ok(());
     }
     let step = format!(
-        "to apply them, correct the file {} and give it to `gfs access apply`",
+        "to apply those settings, correct the file {} and give it to `gfs access apply`",
         path_in_store(&format!("copies/{}/access.toml", outcome.copy))
     );
     Err(error_with_advice(
@@ -100,7 +100,7 @@ async fn choose(store: &Store<'_>, wanted: Option<&str>) -> Result<(CompleteCopy
     let no_such_copy = || {
         error_with_advice(
             exit::NOT_FOUND,
-            format!("there is no copy {name:?}"),
+            format!("the standby has no copy named {name:?}"),
             "`gfs standby status` lists the copies",
         )
     };
@@ -114,12 +114,12 @@ async fn choose(store: &Store<'_>, wanted: Option<&str>) -> Result<(CompleteCopy
                 && (earlier.copy != copy.name || store.freshness().await?.is_some())
             {
                 let what = format!(
-                    "this cluster was promoted after it got the copy {name}, so promoting that copy now would undo later changes"
+                    "this cluster has already been promoted since it received the copy {name}, so promoting that copy now would undo later changes"
                 );
                 return Err(error_with_advice(
                     exit::USAGE,
                     what,
-                    format!("its files are below {}", copy.files_of("")),
+                    format!("the files of that copy are below {}", copy.files_of("")),
                 ));
             }
             earlier

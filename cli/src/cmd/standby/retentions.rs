@@ -54,7 +54,7 @@ async fn stored_in(fs: &Gfs, file: &Attributes) -> Result<Protection> {
     };
     stored
         .map_or(Some(Protection::default()), |stored| Protection::decode(&stored))
-        .context("its stored retention is damaged")
+        .context("the retention that was saved with the copy of this file is damaged")
 }
 
 /// A file of a copy, and the file that has its path in the locked directory.
@@ -130,7 +130,7 @@ pub(super) async fn record((standby, incoming): (&Gfs, &str), (primary, locked):
 pub(super) async fn apply(fs: &Gfs, copy: &str, locked: &str) -> Result<()> {
     let protect = async |FilePair { path, copy, locked }| {
         let (wanted, present) =
-            (stored_in(fs, &copy).await?, Protection::of(&locked.context("the file is missing")?));
+            (stored_in(fs, &copy).await?, Protection::of(&locked.context("the file to lock is missing")?));
         if wanted.has_legal_hold != present.has_legal_hold {
             fs.retain(&path).legal_hold(wanted.has_legal_hold).await?;
         }

@@ -177,7 +177,7 @@ impl Copier<'_> {
             (primary.promotion().await?.unwrap_or_default(), standby.promotion().await?.unwrap_or_default());
         // Guard old_primary_returns: its service must not undo what was done since the promotion.
         if of_standby.generation > of_primary.generation {
-            let step = "swap --from and --to; if the promotion was only a test, run `gfs rm -r /.gfs/standby` on the standby";
+            let step = "swap --from and --to to copy from the new primary; if the promotion was only a test, run `gfs rm -r /.gfs/standby` on the promoted cluster instead";
             return Err(refusal(
                 "the cluster given with --to was promoted, and is the primary now".to_owned(),
                 step,
@@ -207,7 +207,7 @@ impl Copier<'_> {
             let step =
                 "check --from and --to; `gfs rm -r /.gfs/standby` on the standby removes all its copies";
             return Err(refusal(
-                format!("the standby has copies of another cluster, {}", last.manifest.primary),
+                format!("the standby already has copies of another cluster, {}", last.manifest.primary),
                 step,
             ));
         }
@@ -233,8 +233,11 @@ impl Copier<'_> {
             |path: &&&String| chosen.iter().any(|other| sources::rest_below(path, other).is_some());
         for path in earlier.iter().filter(|path| !is_chosen(path) && !self.args.drop_others) {
             if self.primary.exists(*path).await? {
-                let step = "name all directories in one command, or add --drop-others";
-                return Err(refusal(format!("the last copy has {path}, but the new one would not"), step));
+                let step = "name that directory too, or add --drop-others to stop copying it";
+                return Err(refusal(
+                    format!("the last copy has the directory {path}, but this command leaves it out"),
+                    step,
+                ));
             }
         }
         let outgoing = Outgoing { primary: self.primary, standby: self.standby.cluster_id() };
@@ -324,7 +327,7 @@ impl Copier<'_> {
             }
         }
         anyhow::bail!(
-            "the users, keys or bucket settings of the primary keep changing: the next run tries again"
+            "the users, keys or bucket settings of the primary keep changing while they are read, so they were not copied: the next run tries again"
         )
     }
 
@@ -388,7 +391,7 @@ impl Copier<'_> {
             Some(Box::pin(self.complete(standby, start, &mut manifest, &totals.failed, text)).await?);
         Box::pin(access.apply_users(self.standby, &manifest.principals))
             .await
-            .context("the users of the standby")?;
+            .context("can't update the users of the standby")?;
         for obstacle in Box::pin(access.find_obstacles(self.standby)).await? {
             print_to_stderr(&format!("gfs: a promotion would leave out the {obstacle}"));
         }

@@ -42,7 +42,7 @@ pub(super) async fn choose(primary: &Gfs, args: &StandbyRun, root: &str) -> Resu
         args.directories.iter().map(|typed| parse_path(typed)).collect::<Result<BTreeSet<_>>>()?;
     if let Some(path) = chosen.iter().find(|path| *path == "/" || rest_below(path, "/.gfs").is_some()) {
         return Err(usage_error(format!(
-            "{path} can't be copied as a whole: name the directories in the root, or add --buckets"
+            "{path} can't be copied as a whole: name the top-level directories that you want to copy, or add --buckets"
         )));
     }
     let mut entries = primary.list(root).stream();
@@ -107,13 +107,13 @@ impl Outgoing<'_> {
         }
         if directory.is_volume_top() || !self.primary.volumes_below(directory.id).await?.is_empty() {
             return Err(usage_error(format!(
-                "{path} is or contains a metadata volume, of which no snapshot can be taken: name the directories in it"
+                "{path} can't be copied as a whole, because it is or contains a metadata volume, of which no snapshot can be taken: name the directories in it instead"
             )));
         }
         let top = self.primary.directory_with_versions(path).await?;
         if top.is_some_and(|top| top.id != directory.id && top.object_lock.is_some()) {
             return Err(usage_error(format!(
-                "{path} is a part of a locked directory, which can only be copied as a whole: name the directory that has the object lock"
+                "{path} is a part of a locked directory, and such a directory can only be copied as a whole: name the parent directory that has the object lock"
             )));
         }
         Ok(directory)

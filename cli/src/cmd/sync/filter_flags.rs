@@ -48,7 +48,7 @@ fn read_list(path: &Path) -> Result<String> {
     };
     let mut bytes = Vec::new();
     if source.take(LIST_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > LIST_BYTES_MAX {
-        return Err(usage_error("the list is longer than 4 MiB: use wildcards"));
+        return Err(usage_error("the list is longer than 4 MiB: shorten it by using wildcards"));
     }
     // A list in another encoding would silently protect nothing.
     let list = decode_utf8_or_utf16(&bytes).map_err(usage_error)?;

@@ -26,7 +26,7 @@ impl Location {
         let text = argument.to_string_lossy();
         let refuse = || {
             usage_error(format!(
-                "{text:?}: write gfs:///PATH or gfs://HOST:PORT/PATH for a cluster, or ./PATH for a local directory"
+                "{text:?} is not a valid location: write gfs:///PATH or gfs://HOST:PORT/PATH for a directory in a cluster, or ./PATH for a local directory"
             ))
         };
         let Some(url) = text.strip_prefix("gfs://") else {

@@ -184,7 +184,7 @@ impl Report {
                 Err(error_with_advice(
                     exit::SOURCE_CHANGED,
                     what,
-                    "run the command again, or copy a `gfs snapshot`",
+                    "run the command again, or make a snapshot with `gfs snapshot` and copy the snapshot",
                 ))
             }
         }

@@ -24,7 +24,7 @@ pub(crate) async fn list(fs: &Gfs) -> Result<Vec<SlowRequest>, Failure> {
 }
 
 pub(crate) async fn explain(fs: &Gfs, trace_id: &str) -> Result<String, Failure> {
-    let unknown = || Failure::new("No server has this trace. Servers keep spans for at most an hour.");
+    let unknown = || Failure::new("No server has this trace. Servers keep traces for at most an hour.");
     let (admin, trace_ids) = (fs.admin(), [trace_id.parse::<TraceId>().map_err(|_| unknown())?]);
     let (found, hanging) =
         tokio::join!(admin.calls_of_trails(&trace_ids), find_hanging_disks(&admin).boxed());

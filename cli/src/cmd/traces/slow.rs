@@ -23,7 +23,7 @@ const SINCE_MAX: Duration = Duration::from_secs(3600);
 pub(crate) async fn run(top: &TopSettings, args: &args::Slow) -> Result<()> {
     if args.since > SINCE_MAX {
         return Err(usage_error(
-            "--since can be at most 1h, which is how long the servers keep their spans; `gfs slow --follow` collects them for longer",
+            "--since can be at most 1h, because the servers keep their traces for only an hour; to cover a longer time, keep `gfs slow --follow` running",
         ));
     }
     let collector = args.otlp.as_deref().map(Collector::parse).transpose()?;
@@ -41,9 +41,9 @@ async fn explain(session: &Session, trace_id: TraceId, collector: Option<&Collec
     let found = found?;
     report::gaps(&found).iter().for_each(|line| print_to_stderr(line));
     let Some(operation) = Operation::all_of(found.notes.clone(), &hanging).pop() else {
-        let step = "servers keep the spans of quick calls for a short time, and others for an hour or until they restart; \
+        let step = "servers keep traces of fast calls only briefly, and traces of other calls for an hour or until they restart; \
                     `gfs slow` lists what they have";
-        return Err(error_with_advice(exit::NOT_FOUND, format!("no server has a span of {trace_id}"), step));
+        return Err(error_with_advice(exit::NOT_FOUND, format!("no server has the trace {trace_id}"), step));
     };
     session.print(&report::to_json(&operation, &found), || report::explain(&operation, &found))?;
     match collector {

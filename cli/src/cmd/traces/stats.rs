@@ -20,7 +20,7 @@ pub(crate) async fn run(top: &TopSettings, args: &args::Stats) -> Result<()> {
     let reading = tokio::task::spawn_blocking(move || MountStatistics::read(&mount));
     let refuse = |code, what: &str, step| Err(error_with_advice(code, format!("{shown}: {what}"), step));
     let Ok(read) = tokio::time::timeout(TIMEOUT, reading).await else {
-        let step = "give the mount point itself, not a path below it; if you did, check whether the mount's process is stopped";
+        let step = "give the mount point itself, not a path below it; if this is the mount point, check whether the `gfs mount` process is suspended";
         return refuse(exit::UNAVAILABLE, "the mount does not answer", step);
     };
     match read? {
@@ -28,7 +28,7 @@ pub(crate) async fn run(top: &TopSettings, args: &args::Stats) -> Result<()> {
         Err(error) if error.kind() == ErrorKind::Unsupported => refuse(
             exit::USAGE,
             "this is not a gfs mount, or the mount runs an older release",
-            "`findmnt -t fuse.gfs` lists the mounts; `gfs mount --replace DIR` upgrades one",
+            "`findmnt -t fuse.gfs` lists the gfs mounts; `gfs mount --replace DIR` upgrades a mount to this release",
         ),
         Err(error) if error.kind() == ErrorKind::WouldBlock => refuse(
             exit::UNAVAILABLE,

@@ -38,7 +38,7 @@ pub(crate) async fn run(session: &Session, args: &Get) -> Result<()> {
         remotes.iter().map(|remote| Ok(utf8_remote_path(remote)?.to_owned())).collect::<Result<Vec<_>>>()?;
     if let Some(local) = remotes.iter().find(|remote| !remote.starts_with('/')) {
         return Err(usage_error(format!(
-            "{local:?} can't be a path in the cluster, because it has no / at the start: write gfs get REMOTE LOCAL"
+            "{local:?} can't be a path in the cluster, because it has no / at the start: the order of the arguments is `gfs get REMOTE LOCAL`"
         )));
     }
     let fs = &session.fs;

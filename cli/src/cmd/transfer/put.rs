@@ -123,7 +123,7 @@ impl<'a> RemoteTarget<'a> {
         }
         if !given.starts_with('/') {
             return Err(usage_error(format!(
-                "{given:?} can't be a path in the cluster, because it has no / at the start: write gfs put LOCAL REMOTE"
+                "{given:?} can't be a path in the cluster, because it has no / at the start: the order of the arguments is `gfs put LOCAL REMOTE`"
             )));
         }
         let path = normalize_path(given);
@@ -133,7 +133,7 @@ impl<'a> RemoteTarget<'a> {
         }
         if is_directory && is_stdin(locals) {
             return Err(usage_error(format!(
-                "{given} is a directory: the standard input needs a path with a file name"
+                "{given} is a directory: to store the standard input, give a path that ends in a file name"
             )));
         }
         Ok(Self { given, path, is_directory })
@@ -157,7 +157,7 @@ async fn root_for_argument(fs: &Gfs, args: &Put, path: &Path, target: &RemoteTar
     }
     let name = path.file_name().and_then(OsStr::to_str);
     let name = name.ok_or_else(|| {
-        usage_error(format!("{local}: the name is not UTF-8: add a new name to the remote path"))
+        usage_error(format!("{local}: the name is not UTF-8: end the remote path with a new file name"))
     })?;
     let remote = join_path(&target.path, name);
     if !metadata.is_dir() {

@@ -60,7 +60,7 @@ async fn change_or_look_up(
         Err(error) if failed_with!(error, NotFound | IsADirectory) && fs.exists(path).await? => {
             let what = format!("{path} is not a file");
             let step =
-                "name files, as in 'DIRECTORY/*'; `gfs set DIRECTORY retention=..` sets what new files get";
+                "give files, as in 'DIR/*'; `gfs set DIR retention=..` sets the retention of future files";
             return Err(error_with_advice(exit::USAGE, what, step));
         }
         found => found?,

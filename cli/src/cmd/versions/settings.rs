@@ -39,11 +39,11 @@ pub(crate) async fn change(fs: &Gfs, path: &str, directory: &Attributes, changes
         return Ok(());
     };
     if versioning.is_some_and(|versioning| versioning != Versioning::On) {
-        return Err(usage_error("a directory with an object lock needs versioning: leave out versions="));
+        return Err(usage_error("a directory with an object lock needs versioning: leave out `versions=`"));
     }
     // A lock is for good, so it must be asked for by name.
     if directory.object_lock.is_none() && !changes.contains(&Setting::Lock) {
-        let step = format!("`gfs set {} lock=on` locks an empty directory for good", shell_quote(path));
+        let step = format!("`gfs set {} lock=on` locks an empty directory permanently", shell_quote(path));
         return Err(error_with_advice(exit::USAGE, format!("{path} has no object lock of its own"), step));
     }
     Ok(fs.set_object_lock(path, lock).await.map(drop)?)

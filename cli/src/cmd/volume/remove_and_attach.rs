@@ -34,7 +34,7 @@ pub(super) async fn remove(session: &Session, args: &VolumeRemove) -> Result<()>
     admin.remove_volume(&path, args.lost).await.map_err(|error| match error {
         _ if failed_with!(error, VolumeUnavailable) => exit::with_advice(
             error,
-            "start its masters; if they are gone for good, `gfs restore` its backup, or give it up with --lost",
+            "start the volume's masters; if they are gone for good, restore the volume from its backup with `gfs restore`, or add --lost to remove the volume and lose its files",
         ),
         _ => explain_unknown_volume(error),
     })?;
@@ -70,7 +70,7 @@ async fn confirm_loss(admin: &Admin, volume: &Volume) -> Result<()> {
     if ["y", "yes"].contains(&answer.to_ascii_lowercase().as_str()) {
         return Ok(());
     }
-    let step = "`gfs restore` brings a volume back from its backup; to give it up, answer yes or add --yes";
+    let step = "`gfs restore` recovers the volume from a backup; to discard it, answer yes or add --yes";
     Err(error_with_advice(exit::OTHER, "nothing was changed", step))
 }
 
@@ -82,7 +82,7 @@ async fn wait_until_gone(admin: &Admin, volume: &Volume) -> Result<()> {
         anyhow::Ok(())
     };
     tokio::time::timeout(LEAVING_TIMEOUT, gone).await.unwrap_or_else(|_| {
-        let step = "`gfs cluster status` shows whether the root group keeps changing its leader";
+        let step = "`gfs cluster status` shows whether the main group of masters keeps changing its leader";
         Err(error_with_advice(exit::UNAVAILABLE, format!("{} is still being removed", volume.path), step))
     })
 }

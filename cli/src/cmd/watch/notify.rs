@@ -182,7 +182,7 @@ impl Receiver {
             Self::Command(command) => {
                 let ran = timeout(DELIVERY_TIMEOUT, run_command(command, report)).await;
                 ran.ok().with_context(|| {
-                    format!("the command of --run did not end within {} s", DELIVERY_TIMEOUT.as_secs())
+                    format!("the --run command did not end within {} s", DELIVERY_TIMEOUT.as_secs())
                 })?
             }
             Self::Output { is_json } => print_value(*is_json, &report.json, || report.text.clone()),
@@ -202,12 +202,12 @@ async fn run_command(command: &str, report: &Report) -> Result<()> {
         .stdin(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .context("can't start sh for --run")?;
+        .context("can't start the shell `sh` for the --run command")?;
     if let Some(mut input) = child.stdin.take() {
         // The command need not read its input.
         input.write_all(format!("{}\n", report.json).as_bytes()).await.ok();
     }
     let status = child.wait().await?;
-    ensure!(status.success(), "the command of --run failed with {status}");
+    ensure!(status.success(), "the --run command failed with {status}");
     Ok(())
 }

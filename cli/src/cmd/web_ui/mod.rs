@@ -74,8 +74,8 @@ pub(crate) async fn run(session: &Session, args: &args::WebUi) -> Result<()> {
         own_account(&session.fs, session.settings.token_source(), &session.settings.masters).await?;
     if bound.is_exposed && account.viewer != Viewer::Wall {
         return Err(usage_error(format!(
-            "--listen {listen}: others on the network could take over your rights. Add --tls-cert, forward a port of \
-             127.0.0.1 with ssh -L, or use the token of a monitor (`gfs user add wall --monitor`)"
+            "--listen {listen}: without HTTPS, others on the network could take over your rights. Add --tls-cert, or forward a port of \
+             127.0.0.1 with ssh -L, or use the token of a monitoring user (`gfs user add wall --monitor`)"
         )));
     }
     let (page, mut signal) = (Page::new(bound.config, account), StopSignal::listen()?);
@@ -94,7 +94,7 @@ pub(crate) async fn run_with_login(top: &args::TopSettings, args: &args::WebUi) 
     let bound = bind(args, listen).await?;
     if bound.is_exposed && args.url.is_none() {
         return Err(usage_error(format!(
-            "--listen {listen}: others on the network could read the tokens of your users. Add --tls-cert, or name a \
+            "--listen {listen}: without HTTPS, others on the network could read the tokens of your users. Add --tls-cert, or give the address of a \
              proxy with HTTPS in --url"
         )));
     }

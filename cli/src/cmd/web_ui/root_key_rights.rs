@@ -38,7 +38,7 @@ pub(super) async fn check(fs: &Gfs, root: &str, command: &Command) -> Result<()>
         }
         Command::Share(Share::Revoke(args)) if let [id] = &args.ids[..] => {
             let link = fs.share_links(root).await?.into_iter().find(|link| link.id == *id);
-            let link = link.context("no file in a bucket has this link: it may be expired or revoked")?;
+            let link = link.context("this share link was not found: it may have expired or been revoked")?;
             return Ok(check_reach(fs, root, &link.path).await?);
         }
         _ => bail!(REFUSAL),

@@ -51,12 +51,12 @@ pub(super) fn resolve_drives(given: &[PathBuf]) -> Result<Vec<PathBuf>> {
     }
     match drives.len() {
         1 if looks_like_several_drives(&drives[0]) && !drives[0].exists() => Err(usage_error(format!(
-            "{} would be one directory, without redundancy: separate drives with spaces, or write a range with three \
+            "{} looks like several drives, but would be one directory, without redundancy: separate drives with spaces, or write a range with three \
              dots, as in /data{{1...4}}",
             drives[0].display()
         ))),
         2 => Err(usage_error(
-            "two drives can't form a majority when one of them fails: give three or more, or one directory on a mirror (RAID 1)",
+            "two drives are not supported, because the one that remains after a failure is not a majority: give three or more drives, or one directory on a mirror (RAID 1)",
         )),
         ..=DRIVES_MAX => Ok(drives),
         _ => Err(too_many_drives()),
@@ -72,7 +72,7 @@ fn looks_like_several_drives(path: &Path) -> bool {
 
 fn too_many_drives() -> anyhow::Error {
     usage_error(format!(
-        "`gfs single` takes at most {DRIVES_MAX} drives: for more, run ordinary servers (docs/run/install.md)"
+        "`gfs single` takes at most {DRIVES_MAX} drives: for more drives, run masters and chunkservers as separate servers (docs/run/install.md)"
     ))
 }
 
@@ -80,11 +80,11 @@ fn too_many_drives() -> anyhow::Error {
 fn expand_ranges(pattern: &Path) -> Result<Vec<PathBuf>> {
     let Some(text) = pattern.to_str() else { return Ok(vec![pattern.to_owned()]) };
     if text.is_empty() {
-        return Err(usage_error("--data DIR is empty"));
+        return Err(usage_error("--data was given an empty path"));
     }
     if text.contains("://") {
         return Err(usage_error(
-            "`gfs single` uses only the drives of this machine: write `single --data /data`, and add servers later \
+            "`gfs single` uses only the drives of this machine, so a drive can't be a URL: write `single --data /data`, and add servers later \
              (docs/run/single.md)",
         ));
     }

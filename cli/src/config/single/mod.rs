@@ -69,7 +69,7 @@ pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> 
     let args::Single { mut gateway, minio, .. } = flags;
     if !gateway.masters.is_empty() || gateway.token_file.is_some() {
         return Err(usage_error(
-            "`gfs single` runs its own cluster: leave out --masters and --token-file, or run `gfs gateway`",
+            "`gfs single` runs its own cluster: leave out --masters and --token-file; to serve an existing cluster, run `gfs gateway` instead",
         ));
     }
     variables.add_from_file()?;
@@ -137,7 +137,7 @@ fn divide_buffer(bytes: u64, drives: u64) -> Result<u64> {
     let least = drives * u64::from(PAYLOAD_BYTES_MAX);
     if bytes < least {
         return Err(usage_error(format!(
-            "--buffer must hold one write for each drive: give at least {}MiB",
+            "--buffer is too small, because it must have room for one write for each drive: give at least {}MiB",
             least >> 20
         )));
     }
@@ -168,7 +168,7 @@ fn server_addresses(host: &str, flag: &str, ports: Vec<u16>, count: usize) -> Re
     let following = (ports.last().copied().unwrap_or(u16::MAX)..=u16::MAX).skip(1);
     let ports: Vec<u16> = ports.into_iter().chain(following).take(count).collect();
     if ports.len() < count {
-        return Err(usage_error(format!("{flag}: {count} servers need a port each, so choose a lower one")));
+        return Err(usage_error(format!("{flag}: choose a lower one, as {count} ports in a row are needed")));
     }
     ports.into_iter().map(|port| server_address(host, port)).collect()
 }
@@ -179,7 +179,7 @@ fn server_address(host: &str, port: u16) -> Result<ServerAddress> {
     let is_version_6 = bare.parse::<Ipv6Addr>().is_ok();
     if bare.contains([':', '/']) && !is_version_6 {
         return Err(usage_error(format!(
-            "--advertise {host}: write only the name or address; --master-port and --chunkserver-port choose the ports"
+            "--advertise {host}: write only the host name or IP address, without a port; --master-port and --chunkserver-port choose the ports"
         )));
     }
     let whole = if is_version_6 { format!("[{bare}]:{port}") } else { format!("{bare}:{port}") };

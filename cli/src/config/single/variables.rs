@@ -200,20 +200,20 @@ impl Variables {
         let (id, secret) = (self.take_value_or_file(&KEY_NAMES)?, self.take_value_or_file(&SECRET_NAMES)?);
         if let Some(Setting { name, .. }) = id.as_ref().filter(|id| !is_valid_key_id(&id.value)) {
             return Err(usage_error(format!(
-                "{name}: the id of a key has 3 to 128 letters and digits; `-`, `_`, `.` and `@` may follow the first"
+                "{name}: the id of a key must have 3 to 128 characters, which are letters, digits and `_ - . @ +`; the first must be a letter or a digit"
             )));
         }
         if let Some(Setting { name, value }) = &secret {
             if id.is_none() {
                 return Err(usage_error(format!(
-                    "{name} needs the id of its key: set GFS_S3_KEY or MINIO_ROOT_USER"
+                    "{name} gives the secret of a key, but the key's id is missing: set GFS_S3_KEY or MINIO_ROOT_USER"
                 )));
             }
             let is_unreadable = |letter: char| letter.is_control() || letter == char::REPLACEMENT_CHARACTER;
             if !SECRET_BYTES.contains(&value.len()) || value.contains(is_unreadable) {
                 let (min, max) = SECRET_BYTES.into_inner();
                 return Err(usage_error(format!(
-                    "{name}: a secret is one line of {min} to {max} bytes in UTF-8"
+                    "{name}: a secret is one line of {min} to {max} bytes in UTF-8, and this value is not"
                 )));
             }
         }
@@ -232,7 +232,7 @@ impl Variables {
             let (name, policy) = item.split_once(':').unwrap_or((item, ""));
             if !gfs_gateway::is_bucket_name(name) {
                 return Err(usage_error(format!(
-                    "{variable}: {name:?} can't be a bucket: write 3 to 63 small letters, digits, `-` and `.`"
+                    "{variable}: {name:?} can't be a bucket name: a name has 3 to 63 characters, which are lower-case letters, digits, `-` and `.`"
                 )));
             }
             let is_public = match policy {
@@ -241,7 +241,7 @@ impl Variables {
                 "download" | "public" => Some(true),
                 _ => {
                     return Err(usage_error(format!(
-                        "{variable}: {item:?}: write {name}, or {name}:download to let everybody read"
+                        "{variable}: {item:?} is not valid: write {name}, or {name}:download to let everybody read the bucket"
                     )));
                 }
             };

@@ -112,7 +112,7 @@ pub(crate) struct NewLocalFile {
 impl NewLocalFile {
     pub(crate) fn create(directory: &Directory, wanted: &Wanted) -> Result<Self> {
         let Directory::Local(handle) = directory else {
-            anyhow::bail!("internal error: a local file was to be created in a directory of the cluster")
+            anyhow::bail!("internal error: a local file was requested in a directory of the cluster")
         };
         // The content stays private until it gets its owner and mode.
         let (temporary, sink) =
@@ -217,8 +217,7 @@ impl Directory {
                 made.await
             }
             Self::Cluster(fs, address) => {
-                let new =
-                    New::special_like(original).context("this release does not know this kind of entry")?;
+                let new = New::special_like(original).context("this release can't copy this type of file")?;
                 let at = NewName::choose(address, name, if_taken)?;
                 let made = fs.make(&at.first, new.changes(wanted.to_changes())).await?;
                 Ok(self.cluster_entry(name, at.finish(fs, made, Changes::new()).await?))

@@ -130,7 +130,7 @@ pub(super) fn make_special(path: &Path, entry: &Attributes) -> Result<()> {
         Kind::CharacterDevice => FileType::CharacterDevice,
         Kind::BlockDevice => FileType::BlockDevice,
         Kind::File | Kind::Directory | _ => {
-            return Err(usage_error("this release does not know this kind of entry"));
+            return Err(usage_error("this release can't copy this type of file"));
         }
     };
     let (major, minor) = entry.device.unwrap_or_default();

@@ -38,7 +38,7 @@ impl Scope {
         }
         let Some(unlisted) = self.unlisted_volumes().await?.into_iter().next() else { return Ok(()) };
         let why =
-            "chunkservers know this volume, but the root group of masters does not list it: see `gfs volume attach --help`".to_owned();
+            "chunkservers know this volume, but the cluster's main group of masters does not list it: see `gfs volume attach --help`".to_owned();
         Err(Error::VolumeUnavailable { volume: unlisted.path.to_string(), why })
     }
 

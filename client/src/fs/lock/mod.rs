@@ -67,7 +67,7 @@ impl TakeLock {
             None => (LockKind::Flock, Some(Span::WHOLE)),
         };
         let span = span.ok_or_else(|| {
-            Error::invalid_input("the range of a lock must end after its start, and start below 2^63")
+            Error::invalid_input("a lock's range must end after its start, and must start below 2^63")
         })?;
         let began = self.fs.core().now();
         for _ in 0..REPLACEMENTS_MAX {

@@ -229,7 +229,7 @@ impl Log {
             |end: &u64| first.producer != self.0.producer || *end <= self.0.next.load(Ordering::Relaxed);
         let end = first.sequence.checked_add(count as u64).filter(is_reserved).ok_or_else(|| {
             Cause::bad_argument(format!(
-                "the {count} record ids that start at {first} are not reserved: get the first id from `reserve_ids({count})`"
+                "the {count} record ids that start at {first} are not reserved: call `reserve_ids({count})`, and use the id that it returns as the first id"
             ))
         })?;
         records.iter().try_for_each(|record| file.check_payload_fits(record.as_ref()))?;

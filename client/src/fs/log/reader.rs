@@ -277,7 +277,7 @@ impl Records {
     fn ambiguous_records_error(&self) -> Error {
         let what = format!(
             "{} was replaced by an older copy, so it is unknown which of its records are new: start reading from \
-             another bookmark; the log",
+             another bookmark. The log",
             self.path
         );
         Error::from(Cause::Changed { what }).with_path(&self.path)

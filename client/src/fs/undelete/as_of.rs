@@ -45,11 +45,11 @@ impl Undelete {
         let refuse = |why: &str| Err(Cause::bad_argument(format!("{path}: {why}")).into());
         if self.target == *path || self.id.is_some() || self.since.is_some() {
             return refuse(
-                "restoring an earlier state needs a target path that differs from the source path, and can't be combined with an entry id or a start time",
+                "to restore an earlier state, give a target path that differs from the source path, and give neither an entry id nor a start time",
             );
         }
         if to_epoch_ms(time) > fs.core().environment.clock.wall().plus(CLOCKS_DIFFER).raw() {
-            return refuse("that time is in the future: a date without an offset is in UTC");
+            return refuse("the time to restore is in the future; a date without a time zone is read as UTC");
         }
         let Some(top) = fs.directory_with_versions(path).await? else {
             return refuse(
@@ -67,7 +67,7 @@ impl Undelete {
         missing.extend(Box::pin(self.find_unplaced(&past)).await?);
         if past.files().next().is_none() {
             return match missing.is_empty() {
-                true => refuse("there is nothing to restore: it contained no versioned file at that time"),
+                true => refuse("there is nothing to restore: it had no versioned file at the given time"),
                 false => Ok(Undeleted { below: missing, ..Undeleted::default() }),
             };
         }
@@ -97,7 +97,7 @@ impl Undelete {
                 let ms: u64 = ms.parse().unwrap_or(0);
                 let (target, seconds, rest) = (&self.target, ms / 1000, ms % 1000);
                 let what = format!(
-                    "{target} holds an unfinished copy of another point in time: to finish that copy, repeat the restore with the time @{seconds}.{rest:03}; otherwise remove {target} first"
+                    "{target} holds an unfinished restore of another point in time: to finish that one, repeat the restore with the time @{seconds}.{rest:03}; to start a new one, remove {target} first"
                 );
                 Err(Cause::bad_argument(what).into())
             }

@@ -83,7 +83,7 @@ impl Sessions {
         }
         if window.locks.mark != 0 && self.environment.clock.moment() >= window.locks.valid_until {
             return Err(Error::Busy {
-                what: "the leading master has not recently confirmed that this client still holds its locks, so the client".to_owned(),
+                what: "the leading master has not recently confirmed that this client still holds its locks; until it does, the client".to_owned(),
             });
         }
         Ok(window.locks.mark)

@@ -54,7 +54,7 @@ impl ClusterCertificates {
         let key = PrivateKey::generate()?;
         let chain = self.fs.admin().certify_https(&key.public_key()?.to_bytes(), &self.names).await?;
         let Ok([own, ca]) = <[Vec<u8>; 2]>::try_from(chain) else {
-            return Err(Cause::internal("the masters have sent no certificate"));
+            return Err(Cause::internal("the masters' answer lacks the requested HTTPS certificate"));
         };
         let key = PrivatePkcs8KeyDer::from(key.0).into();
         let certified = CertifiedKey::from_der(vec![CertificateDer::from(own)], key, &super::provider());

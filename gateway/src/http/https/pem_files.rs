@@ -49,19 +49,19 @@ impl CertificateFiles {
         let mut chain = chain.ok().filter(|chain| !chain.is_empty()).ok_or_else(|| {
             file_error(
                 &self.chain,
-                "it holds no certificate in PEM (-----BEGIN CERTIFICATE-----), or a damaged one",
+                "it holds no certificate in PEM format (-----BEGIN CERTIFICATE-----), or a certificate in it is damaged",
             )
         })?;
         let key = PrivateKeyDer::from_pem_slice(contents.key.as_bytes()).map_err(|_| {
             let is_encrypted = contents.key.contains("ENCRYPTED");
             let what = match is_encrypted {
                 true => "the key has a password: `openssl pkey -in FILE -out NEW` removes it",
-                false => "it holds no private key in PEM: --tls-key names the file with the key",
+                false => "it holds no private key in PEM format: give your key's file to --tls-key",
             };
             file_error(&self.key, what)
         })?;
         let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|_| {
-            file_error(&self.key, "the key must be RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519")
+            file_error(&self.key, "the key must be RSA (2048 to 4096 bits), P-256, P-384 or Ed25519")
         })?;
         // Find the gateway's certificate by its key: some CAs put their own first in the chain.
         let has_key = |one: &CertificateDer<'static>| {
@@ -70,7 +70,7 @@ impl CertificateFiles {
         let own = chain.iter().position(has_key).ok_or_else(|| {
             file_error(
                 &self.chain,
-                &format!("no certificate (X.509 v3) fits the key in {}", self.key.display()),
+                &format!("no certificate (X.509 v3) in this file fits the key in {}", self.key.display()),
             )
         })?;
         chain[..=own].reverse();

@@ -143,7 +143,7 @@ impl Gateway {
         if expected.is_some_and(|expected| expected != length) {
             return Err(s3_error!(
                 InvalidRequest,
-                "The provided 'x-amz-mp-object-size' header does not match"
+                "The provided 'x-amz-mp-object-size' header does not match the total size of the listed parts"
             ));
         }
         let content = content_record_from_parts(&pieces, upload, write.request_id)?;

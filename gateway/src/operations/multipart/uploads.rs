@@ -52,7 +52,7 @@ impl Gateway {
         if is_whole && matches!(algorithm, Some(Algorithm::Sha1 | Algorithm::Sha256)) {
             return Err(s3_error!(
                 InvalidRequest,
-                "The FULL_OBJECT checksum type cannot be used with this algorithm"
+                "The FULL_OBJECT checksum type cannot be used with this algorithm (SHA1 or SHA256): use the type COMPOSITE, or a CRC algorithm"
             ));
         }
         let condition = &context.write_condition()?;
@@ -293,7 +293,7 @@ pub(crate) fn parse_copy_range(header: Option<&str>, length: u64) -> S3Result<st
         Ok(Range::Int { first, last: Some(last) }) if last < length => Ok(first..last + 1),
         _ => Err(s3_error!(
             InvalidArgument,
-            "Range specified is not valid for source object of size: {length}. It must be bytes=FIRST-LAST"
+            "Range specified is not valid for source object of size: {length}. It must be bytes=FIRST-LAST, with LAST less than that size"
         )),
     }
 }

@@ -59,7 +59,7 @@ impl Gateway {
         if wanted.mfa_delete.is_some_and(|delete| delete.as_str() != MFADelete::DISABLED) {
             return Err(s3_error!(
                 NotImplemented,
-                "MfaDelete is not supported: only keys that manage a bucket can remove its versions"
+                "MfaDelete is not supported: leave it out. Even without it, only access keys with the right to manage a bucket can remove its versions"
             ));
         }
         let versioning = match wanted.status.as_ref().map(BucketVersioningStatus::as_str) {
@@ -99,7 +99,7 @@ impl Gateway {
         if self.versions_in(&bucket).await?.versioning != Versioning::On {
             return Err(s3_error!(
                 InvalidBucketState,
-                "an object lock needs versions: enable versioning first"
+                "an object lock needs versioning: enable versioning first"
             ));
         }
         let lock = ObjectLock::new().with_default(default);

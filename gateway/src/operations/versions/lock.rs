@@ -122,7 +122,7 @@ fn check_date(retention: Retention, allowed: ObjectLock) -> S3Result<()> {
     match allowed.longest.filter(|_| retention.mode == RetentionMode::Compliance) {
         Some(longest) if period > longest => Err(s3_error!(
             InvalidArgument,
-            "a retention in this bucket lasts at most {} days: an administrator can raise its longest-retention",
+            "a COMPLIANCE retention in this bucket can last at most {} days: an administrator can raise this limit with `gfs set /BUCKET longest-retention=TIME`",
             longest.as_secs() / 86_400
         )),
         _ => Ok(()),

@@ -36,7 +36,7 @@ impl Gateway {
                 Err(error) if *error.code() != S3ErrorCode::NoSuchKey => Err(error),
                 Ok(_) | Err(_) => Err(s3_error!(
                     AccessDenied,
-                    "this is not the current version: the policy must allow {action} for older versions"
+                    "the requested version is not the current version: to access older versions, the policy must allow {action}"
                 )),
             };
         }

@@ -199,11 +199,11 @@ fn source_volume(world: &World, volume: &Volume) -> Result<Name, Obstacle> {
     // The controller copies as an administrator, and the token of another volume may reach only a part of its files.
     let name = world.own_name(volume).ok_or_else(|| {
         Obstacle::Refused(format!(
-            "the source, {shown}, was not made by a storage class of this gfs cluster, so it can't be cloned: copy its files with a pod"
+            "the source volume, {shown}, was not made by a storage class of this gfs cluster, so it can't be cloned: copy its files in a pod that mounts both volumes"
         ))
     })?;
     match world.secrets.contains(&name) {
         true => Ok(name),
-        false => Err(Obstacle::Waiting(format!("the source, {shown}, is not finished yet"))),
+        false => Err(Obstacle::Waiting(format!("the source, {shown}, is still being created"))),
     }
 }

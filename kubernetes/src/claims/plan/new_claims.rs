@@ -90,7 +90,7 @@ fn size_of(claim: &Claim) -> Result<u64, Obstacle> {
     if resources.limits.bytes().is_some_and(|limit| limit < bytes) {
         let size = quantity::show(bytes);
         return Err(Obstacle::Refused(format!(
-            "the volume would have {size}, which is above the claim's limit: recreate the claim without a limit"
+            "the volume would have a size of {size}, which is above the claim's limit (resources.limits.storage): recreate the claim without a limit"
         )));
     }
     Ok(bytes)
@@ -101,7 +101,7 @@ fn settings_of(class: &Class, bytes: u64) -> Result<Vec<String>, Obstacle> {
     let mut names = class.parameters.keys().filter(|name| *name != FS_TYPE);
     if let Some(unknown) = names.find(|name| !known.contains(&name.as_str())) {
         return Err(Obstacle::Refused(format!(
-            "the storage class {} has the unknown parameter {unknown:?}: recreate it with only {}",
+            "the storage class {} has the unknown parameter {unknown:?}: recreate the class with only these parameters: {}",
             class.metadata.name,
             known.join(", ")
         )));

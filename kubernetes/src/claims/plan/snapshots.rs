@@ -23,7 +23,7 @@ pub(super) fn decide(world: &World, contents: &[Content], content: &Content) -> 
     }
     let name = name_of_content(content).ok_or_else(|| {
         Obstacle::Refused(
-            "the snapshotHandle is wrong: use a name from `gfs ls /kubernetes/snapshots`".to_owned(),
+            "the snapshotHandle is wrong: it must be one of the names listed by `gfs ls /kubernetes/snapshots`".to_owned(),
         )
     })?;
     if content.spec.source.snapshot_handle.is_some() {

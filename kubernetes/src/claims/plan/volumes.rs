@@ -48,12 +48,12 @@ fn decide_for_hand_made(world: &World, volume: &Volume) -> Decision {
         Ok(Some(Step::Retain(volume.metadata.link())))
     } else if is_to_be_deleted(world, volume) {
         Err(Obstacle::Refused(format!(
-            "this volume was made by hand, so {path} is not deleted: `kubectl delete pv {}` removes only the volume",
+            "this volume was made by hand, so gfs does not delete its directory {path}: `kubectl delete pv {}` removes only the PersistentVolume, and keeps the files",
             volume.metadata.name
         )))
     } else if world.claim_of(volume).is_some_and(|claim| claim.larger_size().is_some()) {
         Err(Obstacle::Refused(format!(
-            "this volume was made by hand: an administrator enlarges it with `gfs set {path} max-bytes=SIZE`"
+            "this volume was made by hand, so it can't be resized through its claim: an administrator can enlarge it with `gfs set {path} max-bytes=SIZE`"
         )))
     } else {
         Ok(None)

@@ -30,7 +30,9 @@ impl Node {
             return Err(Error::WrongServer { ours: self.id().raw(), theirs: question.master });
         }
         if question.replicas.len() > DELETIONS_MAX {
-            return Err(Error::bad_argument("the request names too many replicas"));
+            return Err(Error::bad_argument(
+                "the request asks this master to check too many replicas at once",
+            ));
         }
         self.until_applied(LogIndex::from_raw(question.index)).await?;
         let store = self.inner.store.clone();

@@ -24,7 +24,7 @@ pub fn generate_files(
     let last = store
         .last_applied()
         .0
-        .ok_or_else(|| directory_error(dir, "it contains no metadata yet: start its master once first"))?;
+        .ok_or_else(|| directory_error(dir, "it contains no metadata yet: first run a master on it once"))?;
     let mut ids = GeneratedIds::default();
     for (number, files) in directories.enumerate() {
         let index = LogIndex::from_raw(last.index);

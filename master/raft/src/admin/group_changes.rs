@@ -60,7 +60,7 @@ impl GroupHealth {
             return Ok(());
         }
         Err(Error::bad_argument(format!(
-            "without {} only {left} of {all} masters would answer, and {needed} are needed for a quorum: first start or remove {}",
+            "without {}, only {left} of {all} masters would answer, and {needed} are needed for a quorum: first start or remove {}",
             id.name(),
             silent.join(", ")
         )))

@@ -125,7 +125,7 @@ fn restore_blocking(
         .ok_or_else(|| Error::bad_argument("the backup is damaged: its cluster id is invalid"))?;
     if access == RestoredAccess::Closed && !head.volume.is_empty() {
         return Err(Error::bad_argument(
-            "this is the backup of a volume, which gets its keys from the root group: use --invited instead of --secured",
+            "this is the backup of a volume (a metadata volume), whose masters get their keys from the cluster's main group of masters: use --invited instead of --secured",
         ));
     }
     let mut data_dir = DataDir::open(dir, &*environment.random)?;
@@ -286,7 +286,7 @@ async fn read_next_entries(reader: &mut LogReader, from: u64) -> Result<Vec<Entr
     let entries = entries.map_err(Error::unavailable)?;
     match entries.first() {
         Some(first) if first.log_id.index != from => Err(Error::unavailable(
-            "the log is damaged: entries are missing between the last one applied to the metadata and the first one in the log",
+            "the log is damaged: it lacks entries that have not been applied to this master's metadata yet",
         )),
         Some(_) | None => Ok(entries),
     }
@@ -323,7 +323,7 @@ fn found_group(
     let mut index = last
         .index
         .checked_add(lost)
-        .ok_or_else(|| Error::bad_argument("this machine's clock is wrong: correct it"))?;
+        .ok_or_else(|| Error::bad_argument("this machine's clock is far in the future: correct it"))?;
     let machine = StateMachine::new(store.clone(), Notifiers::new(Some(last)), workers.clone());
     let mut append = |payload| {
         index += 1;

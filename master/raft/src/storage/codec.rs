@@ -34,7 +34,7 @@ pub(crate) fn from_disk<M: Message + Default>(bytes: impl Into<Bytes>) -> io::Re
     match bytes.first() {
         Some(&FORMAT) => M::decode(bytes.split_off(1)).map_err(|error| invalid_data(&error.to_string())),
         Some(format) => Err(invalid_data(&format!(
-            "a stored row has the unknown format {format}: this release reads up to {FORMAT}"
+            "a stored row in the master's database has the unknown format {format}: this release reads only formats up to {FORMAT}"
         ))),
         None => Err(invalid_data("a stored row in the master's database is empty")),
     }

@@ -200,7 +200,7 @@ fn open_db(dir: &Path, options: &Options) -> io::Result<DB> {
 /// The error for a log that has lost synced entries, and perhaps votes.
 fn damaged_log_error(what: impl std::fmt::Display) -> io::Error {
     codec::invalid_data(&format!(
-        "{what}: acknowledged changes are lost here. Check the disk, and start this master with an empty directory and --join \
+        "{what}: acknowledged changes are lost here, in this master's copy of the log. Check the disk, and start this master with an empty directory and --join \
          (not --bootstrap); if no other master is left, restore a backup"
     ))
 }
@@ -336,8 +336,8 @@ impl SharedLog {
             None => Ok(()),
             Some(other) => Err(self.poison.record_failure(format!(
                 "the leader lacks acknowledged changes that this master has, at least the log entries {} to {}: the disk of \
-                 another master has lost data. Keep this directory. To get these changes back and give up the later ones, stop all \
-                 masters, and run `gfs master recover` on it. To give them up, start this master with an empty directory and --join",
+                 another master has lost data. Keep this master's data directory. To get the missing changes back, and lose all changes made since, stop all \
+                 masters and run `gfs master recover` on this directory. To give up the missing changes instead, start this master with an empty directory and --join",
                 other.index, committed.index
             ))),
         }
@@ -370,7 +370,7 @@ fn check_or_store_owner(db: &DB, owner: &str, if_missing: IfMissing) -> io::Resu
         Some(found) if found == owner.as_bytes() => Ok(()),
         Some(found) => {
             let found = String::from_utf8_lossy(&found).into_owned();
-            Err(codec::invalid_data(&format!("the log belongs to {found}, not to {owner}")))
+            Err(codec::invalid_data(&format!("the Raft log belongs to {found}, not to {owner}")))
         }
         // The owner is written before the first vote, so a log without an owner contains no votes. If this
         // member has started before, its votes are lost.

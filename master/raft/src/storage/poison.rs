@@ -48,7 +48,9 @@ impl Poison {
     pub(crate) fn check(&self) -> io::Result<()> {
         match self.first.get() {
             None => Ok(()),
-            Some(first) => Err(io::Error::other(format!("the store has stopped after a failure: {first}"))),
+            Some(first) => {
+                Err(io::Error::other(format!("this master's database has stopped after a failure: {first}")))
+            }
         }
     }
 

@@ -291,7 +291,7 @@ pub(crate) fn current_live_directory(dir: &Path) -> io::Result<Option<String>> {
     }
     let dir = dir.display();
     Err(codec::invalid_data(&format!(
-        "{dir}/CURRENT is damaged: it names a state that does not exist: {name:?}"
+        "{dir}/CURRENT is damaged: it names the database directory {name:?}, which does not exist"
     )))
 }
 

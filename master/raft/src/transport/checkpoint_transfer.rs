@@ -65,7 +65,9 @@ pub(crate) async fn send_checkpoint(
 async fn send_frame(frames: &mpsc::Sender<pb::SnapshotFrame>, part: Part) -> Result<()> {
     match tokio::time::timeout(IDLE_TIMEOUT, frames.send(pb::SnapshotFrame { part: Some(part) })).await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(_)) => Err(Error::unavailable("the receiver of a checkpoint has closed the connection")),
+        Ok(Err(_)) => {
+            Err(Error::unavailable("the master that was receiving a database copy closed the connection"))
+        }
         Err(_) => Err(stalled_error()),
     }
 }
@@ -92,7 +94,7 @@ pub(crate) async fn send_file_frames(
         let crc = hasher.finalize();
         if crc != file.crc {
             tracing::error!(target: LOG_TARGET, file = file.name, "a checkpoint is damaged on this master's disk");
-            return Err(Error::internal("a checkpoint is damaged on this master's disk"));
+            return Err(Error::internal("a copy of the database is damaged on this master's disk"));
         }
         send_frame(frames, Part::End(pb::SnapshotFileEnd { crc })).await?;
     }

@@ -16,7 +16,10 @@ use crate::storage::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 /// Decodes the body of a message; refuses unknown formats.
 pub(crate) fn decode_body<Body: Message + Default>(message: &pb::RaftMessage) -> io::Result<Body> {
     if message.format != u32::from(FORMAT) {
-        return Err(invalid_data(&format!("a Raft message has the unknown format {}", message.format)));
+        return Err(invalid_data(&format!(
+            "another master sent a message in the unknown format {}",
+            message.format
+        )));
     }
     Body::decode(message.body.clone()).map_err(|error| invalid_data(&error.to_string()))
 }
@@ -105,7 +108,7 @@ impl AppendReply {
             APPEND_PARTIAL => Ok(AppendEntriesResponse::PartialSuccess(self.matching.map(Into::into))),
             APPEND_CONFLICT => Ok(AppendEntriesResponse::Conflict),
             APPEND_HIGHER_VOTE => Ok(AppendEntriesResponse::HigherVote(required(self.vote)?.into())),
-            kind => Err(invalid_data(&format!("the answer to log entries has the unknown kind {kind}"))),
+            kind => Err(invalid_data(&format!("a master sent an unknown reply ({kind}) to new log entries"))),
         }
     }
 }
@@ -266,9 +269,7 @@ impl TransferReply {
                 expected: self.expected.map(Into::into),
                 actual: self.actual.map(Into::into),
             })),
-            kind => {
-                Err(invalid_data(&format!("the answer to a leadership transfer has the unknown kind {kind}")))
-            }
+            kind => Err(invalid_data(&format!("a master sent an unknown reply ({kind}) when asked to lead"))),
         }
     }
 }

@@ -220,7 +220,7 @@ impl Network {
     fn log_and_make_lost_entries_error(&self, member: u64) -> Error {
         let name = MasterId::from_raw(member).name();
         let lost = format!(
-            "{name} has lost entries that it had acknowledged: its disk lost synced data, or its directory was replaced by \
+            "{name} has lost entries that it had acknowledged as stored in its Raft log. Either its disk lost synced data, or its directory was replaced by \
              an older copy; start it with an empty directory and --join"
         );
         if let Some(known) = self.acknowledged.lock().get_mut(&member)
@@ -604,7 +604,7 @@ impl PeerConnection {
         let is_left_behind =
             previous.map_or(0, |previous| previous.index) < self.network.left_behind.load(Ordering::Relaxed);
         if is_left_behind && !request.entries.is_empty() {
-            let why = "the log entries that this master needs are being purged, so it will get a full checkpoint of the database instead";
+            let why = "the receiving master needs log entries that the leader is deleting, so it will get a full copy of the database instead";
             return Err(unreachable_error(Error::unavailable(why)));
         }
         // Guard applied_is_enough: the member may show these entries to a client before this master has applied them.

@@ -150,7 +150,7 @@ impl Grants {
             }
         }
         Err(Error::unavailable(format!(
-            "can't convert chunk {handle} between replicas and erasure coding: it has changed during the conversion, or a server with a new shard has failed"
+            "can't convert chunk {handle} between replicas and erasure coding: either the chunk changed during the conversion, or a chunkserver that received a new shard failed"
         )))
     }
 

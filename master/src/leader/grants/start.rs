@@ -109,9 +109,8 @@ impl Grants {
             steps.await.inspect_err(|error| tracing::debug!(%handle, %error, "grant failed"))
         };
         let outcome = self.running.join_or_spawn(reign, handle, |running| running >= RUNNING_MAX, grant);
-        outcome.ok_or_else(|| {
-            busy_error("the leader", "too many chunks are being assigned a new primary replica at once")
-        })
+        outcome
+            .ok_or_else(|| busy_error("the leader", "too many chunks are waiting to be opened for writing"))
     }
 
     /// Revokes the leases of the given chunks. Tries all of them before it returns the first error.

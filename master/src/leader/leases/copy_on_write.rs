@@ -302,7 +302,7 @@ impl Copies {
                 Ok(copied) if expected.is_none_or(|length| copied == length) => members.push(*server),
                 Ok(_) => {
                     let what = format!(
-                        "chunkserver {server} runs a release that can't make this change: upgrade it"
+                        "chunkserver {server} runs a release that is too old to copy a chunk as this change requires: upgrade it"
                     );
                     return Err(Error::NotUpgraded { what });
                 }
@@ -318,7 +318,7 @@ impl Copies {
         // The client tries again, since repair may mend the block.
         if let Some(error) = bad_block.filter(|_| copies < enough) {
             return Err(Error::unavailable(format!(
-                "this change must first copy a chunk, but that chunk is damaged ({error}): see `gfs fsck`"
+                "this change needs a new copy of one of the file's chunks, but that chunk is damaged ({error}): see `gfs fsck`"
             )));
         }
         if copies < enough {

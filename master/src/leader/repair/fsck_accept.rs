@@ -55,7 +55,7 @@ impl OperatorDecisions {
         let needed: BTreeSet<ServerId> = members.iter().copied().chain(silent.map(|it| it.server)).collect();
         if let Some(other) = given_up.iter().find(|other| !needed.contains(other) || **other == server) {
             return refuse(format!(
-                "can't give up {other}: --given-up must name a server that holds chunk {handle}, and not {server}, whose replica you are accepting"
+                "can't give up {other}: --given-up must name a server that holds chunk {handle}. It also can't name {server}, because you are accepting that server's replica"
             ));
         }
         let mut older = false;
@@ -77,7 +77,7 @@ impl OperatorDecisions {
                         || (has_all_acknowledged_data(chunk, &points, &replica) && !replica.corrupt) =>
                 {
                     return refuse(format!(
-                        "{other} has a whole replica of {handle}, so automatic repair needs no decision from you"
+                        "{other} has a whole replica of {handle}, so the chunk will be repaired automatically and needs no decision from you"
                     ));
                 }
                 Ok(replica) if *other == server => {
@@ -131,7 +131,7 @@ impl OperatorDecisions {
         };
         if is_recoverable {
             return refuse(format!(
-                "{handle} has enough replicas or shards of its newest content, so automatic repair needs no decision from you"
+                "{handle} has enough replicas or shards of its newest content, so the chunk will be repaired automatically and needs no decision from you"
             ));
         }
         if let Some(other) =
@@ -155,7 +155,7 @@ impl OperatorDecisions {
         }
         let left: Vec<String> = survey.pieces.iter().map(ToString::to_string).collect();
         refuse(format!(
-            "{server} has neither a replica of {handle} nor a shard of a set that can be decoded. What is left of the chunk: {}. Accept another \
+            "{server} has neither a replica of {handle} nor one of a set of shards that is complete enough to rebuild the chunk. What is left of the chunk: {}. Accept another \
              server, bring back the disks with the missing shards, or remove the file",
             if left.is_empty() { "nothing".to_owned() } else { left.join(", ") }
         ))

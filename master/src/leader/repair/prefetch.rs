@@ -62,7 +62,7 @@ async fn offer_and_fetch(
         biased;
         fetched = fetched => fetched.into_iter().collect(),
         () = reign.over.cancelled() => Err(Error::NotLeader { leader: None }),
-        () = context.servers.wait_until_silent(copy.from) => Err(Error::unavailable("the chunkserver to copy from sends no heartbeats")),
+        () = context.servers.wait_until_silent(copy.from) => Err(Error::unavailable("can't copy a chunk: the source chunkserver has stopped sending heartbeats")),
     }
 }
 
@@ -88,7 +88,7 @@ async fn fetch_all(
         let reply = tokio::select! {
             biased;
             reply = context.servers.prefetch(reign, server, order) => reply?,
-            () = context.servers.wait_until_silent(server) => return Err(Error::unavailable("the chunkserver to copy to sends no heartbeats")),
+            () = context.servers.wait_until_silent(server) => return Err(Error::unavailable("can't copy a chunk: the target chunkserver has stopped sending heartbeats")),
         };
         if reply.complete || reply.length <= fetched {
             return Ok(());

@@ -168,6 +168,6 @@ async fn first_history(
         }
     }
     Err(Error::unavailable(format!(
-        "unused chunks can't be deleted yet, because no other master confirms which chunks can be deleted: {why}"
+        "unused chunks can't be deleted yet, because a second master must confirm that they are unused, and none has done so: {why}"
     )))
 }

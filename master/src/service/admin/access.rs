@@ -44,7 +44,7 @@ impl pb::access_server::Access for AccessService {
         let settings = self.context.access.settings()?;
         // Clients trust the CAs in this answer, so it must not come from an outdated state.
         if settings.as_ref().map_or(0, |settings| settings.serial.raw()) < policy.serial {
-            return Err(Error::unavailable("this master is catching up").into());
+            return Err(Error::unavailable("this master is catching up with the leader").into());
         }
         let (mut user, mut user_expires_ms) = (None, None);
         let mut monitors = Monitors::default();
@@ -272,7 +272,7 @@ impl AccessService {
     fn check_has_no_newer_limits(&self, name: &str) -> Result<()> {
         if access::user(&self.context.view(), name)?.is_some_and(|old| old.user.has_newer_limits()) {
             return Err(Error::bad_argument(format!(
-                "{name} is confined to a directory or to backups, which this program does not support: use gfs 0.7.0 or later"
+                "{name} is confined to a directory or to making backups, and this program is too old to support such users: use gfs 0.7.0 or later"
             )));
         }
         Ok(())
@@ -300,7 +300,7 @@ impl AccessService {
     fn check_never_expires(&self, name: &str) -> Result<()> {
         if self.has_expiry(name)? {
             return Err(Error::bad_argument(format!(
-                "the token of {name} expires, which this program does not support: use gfs 0.12.0 or later"
+                "the token of {name} expires, and this program is too old to support tokens with an expiry time: use gfs 0.12.0 or later"
             )));
         }
         Ok(())
@@ -320,7 +320,7 @@ impl AccessService {
                 }
                 version => {
                     let what = format!(
-                        "such a token needs cluster version {needed}, but the volume {path} has version {version}: upgrade the volume's masters. If the volume is new, wait until `gfs volume list` shows the higher version"
+                        "the requested kind of token needs cluster version {needed}, but the volume {path} has version {version}: upgrade the volume's masters. If the volume is new, wait until `gfs volume list` shows the higher version"
                     );
                     return Err(Error::NotUpgraded { what });
                 }
@@ -383,13 +383,13 @@ impl AccessService {
 }
 
 fn parse_applicant(request: &pb::CertifyRequest) -> Result<(Uuid, PublicKey)> {
-    let uuid =
-        Uuid::from_slice(&request.uuid).ok_or_else(|| Error::bad_argument("a uuid must be 16 bytes"))?;
+    let uuid = Uuid::from_slice(&request.uuid)
+        .ok_or_else(|| Error::bad_argument("the server's uuid must be 16 bytes"))?;
     Ok((uuid, PublicKey::parse(&request.public_key)?))
 }
 
 pub(crate) fn parse_hash(bytes: &[u8]) -> Result<Fingerprint> {
-    Fingerprint::from_slice(bytes).ok_or_else(|| Error::bad_argument("a secret's hash must have 32 bytes"))
+    Fingerprint::from_slice(bytes).ok_or_else(|| Error::bad_argument("the hash of a secret must be 32 bytes"))
 }
 
 fn check_name(name: &str) -> Result<()> {
@@ -400,7 +400,7 @@ fn check_name(name: &str) -> Result<()> {
         || !name.chars().all(is_allowed)
     {
         return Err(Error::bad_argument(format!(
-            "a user name must have at most {NAME_BYTES_MAX} letters, digits and the signs . _ - @ $, and must not start with -"
+            "a user name must have at most {NAME_BYTES_MAX} characters, must not start with -, and may contain only letters, digits and the signs . _ - @ $"
         )));
     }
     Ok(())

@@ -50,7 +50,7 @@ impl pb::checks_server::Checks for AdminService {
         if let Some(odd) = check_status(&self.context)?.odd_masters.first() {
             let name = MasterId::from_raw(*odd).name();
             return Err(Error::bad_argument(format!(
-                "the metadata of {name} differs from the other masters, and {name} could become their leader: first replace that master, beginning \
+                "the metadata of {name} differs from that of the other masters, and {name} could become their leader: first replace {name}, beginning \
                  with `gfs master remove {name}`"
             ))
             .into());

@@ -44,7 +44,7 @@ impl AdminService {
         let (files, _) = self.context.read_state(None, |view: &ReadView| few_files_at(view, top)).await?;
         if !self.context.soft.has_all_reports()? {
             return Err(Error::unavailable(
-                "the chunkservers are still reporting to the leader: try again in a minute",
+                "the chunkservers are still reporting their chunks to the leader: try again in a minute",
             ));
         }
         let after = request.after.unwrap_or_default();

@@ -100,7 +100,7 @@ impl AdminService {
         {
             0 => Ok(()),
             excess => Err(Error::bad_argument(format!(
-                "{directory} of {server} holds about {} more than fits on all other disks: add a disk or a chunkserver first",
+                "{directory} of {server} can't be drained, because the other disks lack about {} of free space for its data: add a disk or a chunkserver first",
                 show_bytes(excess)
             ))),
         }

@@ -85,7 +85,7 @@ impl AccessService {
             && (proof_path(&self.context.access.dir, &request.proof).exists()
                 || others.iter().any(|(_, reply)| reply.as_ref().is_ok_and(|reply| reply.found)));
         if !is_proved {
-            let what = "this is not the directory of a running master of this cluster: pass a running master's directory with --data";
+            let what = "the given data directory is not the directory of a running master of this cluster: pass a running master's directory with --data";
             return Err(Error::Denied { what: what.to_owned() });
         }
         let servers = request.servers.iter().map(|server| self.uuid_of_server(ServerId::from_raw(*server)));

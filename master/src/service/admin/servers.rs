@@ -147,7 +147,7 @@ impl pb::servers_server::Servers for AdminService {
             }
         }
         if !self.context.soft.has_all_reports()? {
-            return Err(busy_error("the leader", "replicas are still being counted").into());
+            return Err(busy_error("the leader", "chunkservers are still reporting their chunks").into());
         }
         let enough = if request.enough == 0 { u32::MAX } else { request.enough };
         let mut affected =
@@ -346,7 +346,7 @@ impl AdminService {
         if wanted > others {
             let missing = missing((wanted - others) as u64);
             return Err(Error::bad_argument(format!(
-                "{server} has chunks that need {wanted} {pieces}, and only {others} other chunkservers can take them: {missing}; add chunkservers first"
+                "{server} has chunks that need {wanted} {pieces}, each on a different chunkserver, and only {others} other chunkservers can take them: {missing}; add chunkservers first"
             )));
         }
         let unplaced = free_space.unplaced_bytes().max(if rest.is_some() { excess } else { 0 });
@@ -354,7 +354,7 @@ impl AdminService {
             let mib = unplaced.div_ceil(1 << 20);
             let count = unplaced.div_ceil(size.max(1));
             return Err(Error::bad_argument(format!(
-                "{server} has {mib} MiB more than fits on the other chunkservers: add capacity first; servers of this size to add: {count}"
+                "{server} has {mib} MiB more than fits on the other chunkservers: add capacity first. The number of additional servers of the same size that you need is {count}"
             )));
         }
         racks.check_accepted(&self.context.view())

@@ -250,7 +250,7 @@ impl AdminService {
     /// Refuses to remove a server that may have the last replica of a chunk.
     async fn check_has_no_last_replica(&self, id: ServerId) -> Result<()> {
         if !self.context.soft.has_all_reports()? {
-            return Err(busy_error("the leader", "replicas are still being counted"));
+            return Err(busy_error("the leader", "chunkservers are still reporting their chunks"));
         }
         let unreadable_from = |from: ChunkHandle| -> Vec<ChunkHandle> {
             self.context.soft.with(|cluster, _, _| {
@@ -267,7 +267,7 @@ impl AdminService {
             return Ok(());
         }
         Err(Error::bad_argument(format!(
-            "{id} may have the last replica or a needed shard of {last} or more chunks, which `gfs fsck` names: bring the server back, or accept the loss of these chunks with --give-up"
+            "{id} may have the last replica or a needed shard of {last} or more chunks (`gfs fsck` lists them): bring the server back, or accept the loss of these chunks with --give-up"
         )))
     }
 }

@@ -46,13 +46,13 @@ impl Watchers {
     fn admit(&self, token: Option<u64>) -> Result<Place<'_>> {
         let mut calls = self.calls.lock();
         if calls.values().sum::<usize>() >= WATCHERS_MAX {
-            return Err(busy_error("the master", "the limit of clients that watch for changes is reached"));
+            return Err(busy_error("the master", "too many clients are watching for changes"));
         }
         let own = calls.entry(token).or_default();
         if token.is_some() && *own >= WATCHERS_OF_USER_MAX {
             return Err(busy_error(
                 "the master",
-                "this user has reached the limit of clients that watch for changes",
+                "this user has too many clients that are watching for changes",
             ));
         }
         *own += 1;
@@ -76,7 +76,7 @@ fn check_has_no_volume(view: &dyn View, directory: &Entry) -> Result<()> {
     let Some(volume) = volumes::volumes_below(view, directory)?.into_iter().next() else { return Ok(()) };
     let volume = volume.path;
     Err(Error::bad_argument(format!(
-        "the volume {volume} lies below this directory, and has events of its own: watch {volume} and the other directories separately"
+        "the volume {volume} lies below this directory, and its changes can't be watched from here: watch {volume} and the other directories separately"
     )))
 }
 

@@ -120,7 +120,7 @@ impl ReportedDirectories {
             {
                 return Err(Error::bad_argument(format!(
                     "the data directory {} of {} used to be on a disk of its own, but is on the root file system now: mount the disk and \
-                     start again, or give a new server another directory",
+                     start again. If you meant to add a new server, give it another directory",
                     directory.path, server.server
                 )));
             }

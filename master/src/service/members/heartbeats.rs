@@ -210,7 +210,7 @@ impl pb::registry_server::Registry for RegistryService {
         let request = request.into_inner();
         self.context.check_cluster(&request.cluster)?;
         if request.clients.len() > ASKED_SESSIONS_MAX {
-            return Err(Error::bad_argument("the request names too many clients").into());
+            return Err(Error::bad_argument("the request asks about too many client sessions").into());
         }
         // Read a state that is newer than this request. All sessions in the request were opened before it was sent, so
         // a session that is missing in this state has ended.
@@ -285,7 +285,7 @@ impl RegistryService {
                 |row: &Server| (row.uuid, &row.address, &row.rack) == (uuid, &request.address, &request.rack);
             let row = by_id.filter(is_copied);
             let row = row.ok_or_else(|| {
-                Error::unavailable("this volume's masters have not yet heard of this chunkserver from the root group of masters")
+                Error::unavailable("this volume's masters don't know this chunkserver yet: the root group (the cluster's main masters) has not told them about it")
             })?;
             return self.admit_process(&row, request).map(|()| row.server);
         }
@@ -388,8 +388,8 @@ impl RegistryService {
                     || self.context.soft.with(|cluster, _, now| cluster.servers.is_alive(*other, now)))
             {
                 return Err(Error::unavailable(format!(
-                    "{other} may still run with the data directory {path}, or with the directory that it was copied from: waiting until \
-                     that server has stopped responding, or has started without it"
+                    "{other} may still run with the data directory {path}, or with the original of which this directory is a copy: waiting until \
+                     that server has stopped responding, or has restarted without that directory"
                 )));
             }
             let outdated = reported.find_outdated(known);
@@ -572,8 +572,8 @@ fn admission_to_result(server: ServerId, admission: Admission, address: &str) ->
         Admission::Refused(at) => {
             tracing::warn!(%server, address, registered = at, "refusing a second server with the same identity");
             Err(Error::bad_argument(format!(
-                "{server} runs at {at} already, so this data directory is a copy of its directory: to move that server here, stop it first. \
-                 To add a new server, start with an empty directory. If this is another of its disks, run \
+                "{server} runs at {at} already, so this data directory is a copy of that server's directory. To move that server here, stop it first. \
+                 To add a new server, start with an empty directory. If this directory is one of that server's disks and you want to move only this disk, run \
                  `gfs detach-disk` on it first"
             )))
         }
@@ -582,6 +582,6 @@ fn admission_to_result(server: ServerId, admission: Admission, address: &str) ->
 
 fn other_server_error() -> Error {
     Error::Denied {
-        what: "the certificate belongs to another chunkserver: was its directory `tls` copied?".to_owned(),
+        what: "the certificate belongs to another chunkserver: was the `tls` directory copied?".to_owned(),
     }
 }

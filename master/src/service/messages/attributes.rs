@@ -72,7 +72,7 @@ pub(crate) fn parse_changes(changes: Option<pb::Changes>) -> Result<Changes> {
 
 pub(crate) fn parse_code(raw: u32) -> Result<Code> {
     Code::from_raw(raw)
-        .ok_or_else(|| Error::bad_argument("the request has no valid erasure code, such as 4+2"))
+        .ok_or_else(|| Error::bad_argument("the request's erasure code is invalid: use one such as 4+2"))
 }
 
 fn parse_coding_rule(pb::CodingRule { code, after_ms, racks }: pb::CodingRule) -> Result<CodingRule> {
@@ -83,7 +83,7 @@ fn parse_coding_rule(pb::CodingRule { code, after_ms, racks }: pb::CodingRule) -
     if racks.is_some_and(|racks| racks > u32::from(code.parity())) {
         let most = code.parity();
         return Err(Error::bad_argument(format!(
-            "the erasure code {code} can't survive that many lost racks: choose at most racks={most}, or a code with more parity shards"
+            "the erasure code {code} can't survive the loss of as many racks as the setting `racks` asks for: choose at most racks={most}, or a code with more parity shards"
         )));
     }
     Ok(CodingRule { code: Some(code), after_ms, racks })
@@ -258,7 +258,7 @@ fn entry_to_attributes(entry: &Entry, settled: bool) -> pb::Attributes {
 pub(crate) fn check_extended_names(names: &[String]) -> Result<&[String]> {
     if names.len() > EXTENDED_NAMES_MAX {
         return Err(Error::bad_argument(format!(
-            "a lookup returns at most {EXTENDED_NAMES_MAX} extended attributes"
+            "one lookup can ask for at most {EXTENDED_NAMES_MAX} extended attributes"
         )));
     }
     Ok(names)

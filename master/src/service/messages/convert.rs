@@ -123,7 +123,7 @@ pub(crate) fn parse_report(request: &pb::ReportRequest) -> Result<Report> {
 }
 
 fn parse_uuid(bytes: &[u8]) -> Result<Uuid> {
-    Uuid::from_slice(bytes).ok_or_else(|| Error::bad_argument("the uuid must have 16 bytes"))
+    Uuid::from_slice(bytes).ok_or_else(|| Error::bad_argument("the server's uuid must have 16 bytes"))
 }
 
 /// Returns the uuid from a chunkserver's registration. Also checks its address and rack.

@@ -54,11 +54,13 @@ impl SharingService {
         self.context.require_leader_at_version(SHARING_LEVEL).await?;
         let settings = self.context.require_keys(Method::SharingAddLink).await?;
         let Caller::User(user) = current_call().caller else {
-            return Err(Error::NotLoggedIn { what: "a share link needs a user: run `gfs login`".to_owned() });
+            return Err(Error::NotLoggedIn {
+                what: "log in to make a share link: run `gfs login`".to_owned(),
+            });
         };
         if !wanted.key.is_empty() && (limited_viewer().is_some() || Name::parse(&wanted.key).is_err()) {
             return Err(Error::Denied {
-                what: "only a gateway can make a share link on behalf of an S3 access key, and the key's name must be valid".to_owned(),
+                what: "can't make a share link on behalf of an S3 access key: either the caller is not a gateway, or the key's name is invalid".to_owned(),
             });
         }
         if !(Duration::from_secs(1)..=LINK_LIFETIME_MAX).contains(&Duration::from_millis(wanted.lifetime_ms))

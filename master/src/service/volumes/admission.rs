@@ -77,6 +77,6 @@ fn check_may_serve(context: &Context, own: &OwnVolume) -> Result<()> {
     }
     // The state of the leader may be newer.
     context.require_leadership()?;
-    let why = "a volume's masters serve requests only while the root group of masters can reach them, and it has not done so recently: see `gfs cluster status`";
+    let why = "the root group (the cluster's main masters) has not reached this volume's masters recently, so the volume has stopped serving requests: see `gfs cluster status`";
     Err(Error::VolumeUnavailable { volume: own.path.to_string(), why: why.to_owned() })
 }

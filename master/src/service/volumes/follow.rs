@@ -41,7 +41,7 @@ impl VolumeService {
         }
         let news: RootNews = decode(&request.news).map_err(|error| {
             Error::bad_argument(format!(
-                "can't read the update that the root group of masters sent to this volume: {error}"
+                "can't read the update that the root group (the cluster's main masters) sent to this volume: {error}"
             ))
         })?;
         let is_contact = matches!(news, RootNews::Contact { .. });

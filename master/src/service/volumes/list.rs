@@ -92,7 +92,7 @@ impl VolumeService {
         }
         if self.volumes.unlisted_volumes()?.iter().any(|volume| volume.path == *path) {
             return Err(Error::bad_argument(format!(
-                "the chunkservers still hold data of a volume {path}: to use that volume again, run `gfs volume attach {}`",
+                "the chunkservers still hold data of an earlier volume at {path}: to use that volume again, run `gfs volume attach {}`",
                 shell_quote(path.as_str())
             )));
         }
@@ -112,7 +112,7 @@ impl VolumeService {
         });
         older.map_or(Ok(()), |server| {
             let what = format!(
-                "the chunkserver {server} runs a release without volumes: upgrade all chunkservers first"
+                "the chunkserver {server} runs a release that does not support volumes: upgrade all chunkservers first"
             );
             Err(Error::NotUpgraded { what })
         })

@@ -63,7 +63,7 @@ impl VolumeUpdater {
     pub(super) fn check_not_replaced(&self, row: &VolumeRow, has_servers: bool) -> Result<()> {
         if let Some(later) = self.successor_of(row) {
             return Err(Error::unavailable(format!(
-                "the volume's masters were replaced by {} after the backup from which the root group was restored: run `gfs volume attach {}`",
+                "the cluster's main masters were restored from a backup, and this volume's masters were replaced by {} after that backup was made: run `gfs volume attach {}`",
                 later.masters.join(","),
                 shell_quote(row.path.as_str())
             )));

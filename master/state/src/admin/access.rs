@@ -330,7 +330,7 @@ pub(crate) fn check_invariants(view: &dyn View) -> Result<(), String> {
     };
     match check() {
         Ok(true) => Ok(()),
-        Ok(false) => Err("users, tokens and monitors don't match".to_owned()),
+        Ok(false) => Err("the user, token and monitor records disagree".to_owned()),
         Err(error) => Err(error.to_string()),
     }
 }

@@ -96,7 +96,7 @@ pub(crate) fn check_invariants(view: &dyn View) -> Result<(), String> {
     };
     match check() {
         Ok(true) => Ok(()),
-        Ok(false) => Err("share links don't match their conditions or their files".to_owned()),
+        Ok(false) => Err("the share links disagree with their indexes or their files".to_owned()),
         Err(error) => Err(error.to_string()),
     }
 }

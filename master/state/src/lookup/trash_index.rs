@@ -80,13 +80,13 @@ pub(crate) fn check(view: &dyn View) -> Result<(), String> {
         let trashed =
             read::row::<TrashRecord>(view, Table::Trash, &key[key.len().saturating_sub(TRASH_KEY_BYTES)..]);
         if !trashed.is_ok_and(|trashed| trashed.is_some_and(|trashed| key_of(&trashed) == key)) {
-            return Err(format!("the key {key:02x?} names no entry of the trash"));
+            return Err(format!("the trash index has the key {key:02x?}, which names no entry of the trash"));
         }
         total = total.saturating_add(decode(&bytes).unwrap_or_default());
     }
     if total == stored_total(view) {
         Ok(())
     } else {
-        Err(format!("the trash has {total} bytes, and not {}", stored_total(view)))
+        Err(format!("the trash has {total} bytes, but its recorded total is {}", stored_total(view)))
     }
 }

@@ -26,7 +26,7 @@ pub struct UserAccess {
 pub fn of(view: &dyn View, user: &User, entry: &Entry) -> Result<UserAccess, Rejected> {
     let refuse = |reason| UserAccess { may_read: false, may_enter: false, reason };
     if Method::FilesLook.check(&Caller::User(Arc::new(user.clone())), Mode::Closed).is_err() {
-        return Ok(refuse("has a token that may use no files".to_owned()));
+        return Ok(refuse("has a token that allows no file access".to_owned()));
     }
     let Some(actor) = Actor::of(user) else {
         let reason = "has a token that may read everything".to_owned();

@@ -315,7 +315,7 @@ impl From<&AccessRefusal> for gfs_proto::Error {
                     .to_owned(),
             },
             AccessRefusal::TooManyLinks {} => Self::bad_argument(format!(
-                "a user can have at most {LINKS_OF_USER_MAX} share links, and a cluster {LINKS_MAX}: revoke some with `gfs share revoke`"
+                "a user can have at most {LINKS_OF_USER_MAX} share links, and a cluster can have at most {LINKS_MAX}: revoke some with `gfs share revoke`"
             )),
         }
     }

@@ -93,8 +93,8 @@ pub async fn enroll(
     trusted: &[Fingerprint],
 ) -> Result<()> {
     if invitation.is_some_and(|invitation| gate.is_outdated(invitation)) {
-        let what = "the masters refuse this server, and its invitation is from before a rotation of the CA: \
-                    save a new one (`gfs invite`) in the file that its --invited flag names";
+        let what = "the masters refuse this server, and its invitation is from before a rotation of the CA (certificate authority): \
+                    save a new invitation (`gfs invite`) in the file that this server's --invited flag names";
         return Err(Error::NotLoggedIn { what: what.to_owned() });
     }
     let invited_by = invitation.map_or(&[][..], |invitation| &invitation.masters);
@@ -141,14 +141,14 @@ pub async fn renew(gate: &Gate, environment: &Environment, applicant: &Applicant
 fn signed_key(reply: &pb::CertifyReply) -> Result<Fingerprint> {
     let trusted: Vec<_> =
         reply.policy.as_ref().map(|policy| Fingerprint::from_wire(&policy.authorities)).unwrap_or_default();
-    verify_chain(&reply.chain, &trusted, None).map(|server| server.key).map_err(|_| {
-        Error::internal("the masters have sent a certificate that is not signed by a CA that they trust")
-    })
+    verify_chain(&reply.chain, &trusted, None)
+        .map(|server| server.key)
+        .map_err(|_| Error::internal("the masters sent this server a certificate from an untrusted CA"))
 }
 
 async fn install(gate: &Gate, key: &PrivateKey, reply: pb::CertifyReply) -> Result<()> {
     if signed_key(&reply)? != key.public_key()?.fingerprint() {
-        return Err(Error::internal("the masters have sent a certificate for another key"));
+        return Err(Error::internal("the certificate from the masters does not match this server's key"));
     }
     gate.set_certificates(key, reply.chain, reply.policy.unwrap_or_default()).await
 }

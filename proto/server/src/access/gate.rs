@@ -420,7 +420,7 @@ async fn encrypt(
     address: &str,
 ) -> io::Result<Connection> {
     let handshake = tls.connector.shake_hands(plain).await.map_err(|error| {
-        let why = format!("{address} does not answer with TLS ({error}), but this server's cluster has keys and so needs TLS");
+        let why = format!("this server's cluster has security keys and so requires TLS, but {address} does not answer with TLS ({error})");
         io::Error::new(error.kind(), why)
     })?;
     let server = handshake.verify(&policy.authorities, None).map_err(|_| {

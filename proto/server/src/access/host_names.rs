@@ -12,7 +12,7 @@ const LABEL_BYTES_MAX: usize = 63;
 /// Checks host names and addresses, and returns them in the form of a certificate.
 pub fn parse_https_names(names: &[String]) -> Result<Vec<String>, String> {
     if !(1..=NAMES_MAX).contains(&names.len()) {
-        return Err(format!("a certificate needs 1 to {NAMES_MAX} names"));
+        return Err(format!("a certificate needs 1 to {NAMES_MAX} host names or addresses"));
     }
     names.iter().map(|name| parse_name(name)).collect()
 }
@@ -30,7 +30,7 @@ fn parse_name(typed: &str) -> Result<String, String> {
     if name.len() > NAME_BYTES_MAX || !name.strip_prefix("*.").unwrap_or(name).split('.').all(is_label) {
         let typed: String = typed.chars().take(NAME_BYTES_MAX).collect();
         return Err(format!(
-            "{typed:?} is not a host name or address: write s3.example.com, without scheme and port"
+            "{typed:?} is not a host name or address: write a name such as s3.example.com, without scheme and port"
         ));
     }
     // Guard gateway_as_server: programs such as Prometheus recognise our servers only by the name in the

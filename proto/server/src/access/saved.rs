@@ -64,7 +64,7 @@ pub(super) fn load(dirs: &[PathBuf]) -> Result<pb::SavedCredentials> {
             Ok(Some(Some(copy))) => copies.push(copy),
             Ok(Some(None)) => {
                 failure = error(
-                    "it is damaged: remove the directory that contains this file; a chunkserver must then be started with a new invitation",
+                    "the file is damaged: remove the directory that contains it. If this server is a chunkserver, then start it with a new invitation",
                 );
             }
             Ok(None) => has_disk_without = true,

@@ -121,7 +121,7 @@ pub fn at(point: &'static str) {
 
 /// Passes a fail point in blocking code. Async code uses [`try_reach`].
 pub fn try_at(point: &'static str) -> io::Result<()> {
-    let failed = || Err(io::Error::other(format!("fail point {point}")));
+    let failed = || Err(io::Error::other(format!("test fault injected at fail point {point}")));
     match count_pass_and_get_action(point) {
         None => Ok(()),
         Some(Action::Crash) => {
@@ -158,7 +158,7 @@ pub async fn try_reach(point: &'static str) -> Result<()> {
         None => Ok(()),
         Some(Action::Error) => {
             write_counts();
-            Err(Error::unavailable(format!("fail point {point}")))
+            Err(Error::unavailable(format!("test fault injected at fail point {point}")))
         }
         Some(Action::Crash) => {
             crash(point);

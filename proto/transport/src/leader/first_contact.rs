@@ -62,7 +62,7 @@ fn choose_cluster(
         (first.clone(), &other.cluster)
     } else {
         return Err(Error::bad_argument(format!(
-            "the given masters belong to different clusters, {} and {}: name the masters of one",
+            "the given masters belong to different clusters, {} and {}: name the masters of only one cluster",
             first.cluster, other.cluster
         )));
     };

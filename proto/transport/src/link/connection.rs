@@ -175,7 +175,8 @@ impl Link {
         body: Body,
     ) -> Result<Call, SendError> {
         if frame.head.kind == Kind::Draft && !self.shared.takes_drafts {
-            let older = format!("{} runs an older release, without one-step uploads", self.shared.peer);
+            let older =
+                format!("{} runs an older release: upgrade it to upload files this way", self.shared.peer);
             return Err(SendError::Refused(Error::unavailable(older)));
         }
         let slot = self.slots.clone().acquire_owned().await.map_err(|_| SendError::Closed)?;
@@ -434,7 +435,8 @@ impl Shared {
     /// Fails the call of a forwarded frame whose payload ended early. The connection stays usable.
     fn fail_incomplete_forward(&self, request: u64) {
         if let Some(call) = self.waiting.lock().calls.remove(&request) {
-            call.send(Err(Error::unavailable("the data to forward ended early"))).ok();
+            call.send(Err(Error::unavailable("the data to pass on to the next chunkserver was cut off")))
+                .ok();
         }
     }
 }

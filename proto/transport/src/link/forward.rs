@@ -101,8 +101,8 @@ impl Forward {
         timed.into_iter().for_each(OutgoingCall::sent);
         match sent {
             Some(Ok(())) => Ok(()),
-            Some(Err(_)) => Err(Error::unavailable("the connection to the next server failed")),
-            None => Err(Error::unavailable("the connection to the next server stalls")),
+            Some(Err(_)) => Err(Error::unavailable("the connection to the next chunkserver failed")),
+            None => Err(Error::unavailable("the connection to the next chunkserver is stalled")),
         }
     }
 

@@ -327,7 +327,7 @@ impl TokenNet {
             }
         }
         Err(login_error(format!(
-            "the token or invitation is not for the cluster at {address}, or was made before that cluster's CA was rotated: ask the \
+            "the token or invitation is not for the cluster at {address}, or was made before that cluster replaced its certificate authority (CA): ask the \
              administrator for a new one"
         )))
     }
@@ -337,7 +337,7 @@ impl TokenNet {
         let handshake = self.connector.shake_hands(plain).await.map_err(|error| {
             io::Error::new(
                 error.kind(),
-                format!("{address} does not answer with TLS ({error}): if its cluster is unsecured, use no token for it"),
+                format!("{address} does not answer with TLS ({error}): if its cluster is unsecured, connect without a token"),
             )
         })?;
         let (login, server) = self.choose_login(&handshake, address)?;

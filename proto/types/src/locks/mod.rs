@@ -79,7 +79,7 @@ impl LockRange {
     pub fn parse(range: Option<pb::LockRange>) -> Result<Self> {
         let range = range.unwrap_or_default();
         let span = Span::new(range.start, range.end);
-        let span = span.ok_or_else(|| Error::bad_argument("the range of a lock is empty"))?;
+        let span = span.ok_or_else(|| Error::bad_argument("the byte range of a lock is empty"))?;
         Ok(Self { span, mode: if range.is_exclusive { LockMode::Exclusive } else { LockMode::Shared } })
     }
 }

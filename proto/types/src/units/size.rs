@@ -81,7 +81,9 @@ pub struct ChunkBytes(u32);
 
 /// A number that can't be a chunk size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("a chunk size is a multiple of 64 KiB from {CHUNK_BYTES_MIN} to {CHUNK_BYTES_MAX} bytes, not {0}")]
+#[error(
+    "a chunk size must be a multiple of 64 KiB from {CHUNK_BYTES_MIN} to {CHUNK_BYTES_MAX} bytes, not {0}"
+)]
 pub struct ChunkBytesError(pub u64);
 
 impl ChunkBytes {

@@ -337,7 +337,7 @@ pub async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Opt
     let mut body = vec![0; meta_length + 4 * crc_count];
     stream.read_exact(&mut body).await?;
     if crc32fast::hash(&body) != meta_crc {
-        return Err(invalid_data("the checksum of the frame's metadata does not match"));
+        return Err(invalid_data("a network message is damaged: its metadata has a wrong checksum"));
     }
     let mut meta = Bytes::from(body);
     let crcs = meta.split_off(meta_length);
@@ -360,13 +360,13 @@ fn parse_head(bytes: &[u8; HEAD_BYTES]) -> io::Result<ParsedHead> {
         ));
     }
     if bytes[4] != VERSION {
-        return Err(invalid_data(&format!("unknown frame version {}", bytes[4])));
+        return Err(invalid_data(&format!("a network message has the unknown version {}", bytes[4])));
     }
     if u32_at(bytes, 56) != crc32fast::hash(&bytes[..56]) {
-        return Err(invalid_data("the checksum of the frame's header does not match"));
+        return Err(invalid_data("a network message is damaged: its header has a wrong checksum"));
     }
-    let kind =
-        Kind::parse(bytes[5]).ok_or_else(|| invalid_data(&format!("unknown frame kind {}", bytes[5])))?;
+    let kind = Kind::parse(bytes[5])
+        .ok_or_else(|| invalid_data(&format!("unknown network message kind {}", bytes[5])))?;
     let head = Head {
         kind,
         request: u64_at(bytes, 8),
@@ -383,7 +383,7 @@ fn parse_head(bytes: &[u8; HEAD_BYTES]) -> io::Result<ParsedHead> {
         return Err(invalid_data("a length in the header of a network message is over its limit"));
     }
     if crc_count as usize != block_pieces(head.offset, payload_length).count() {
-        return Err(invalid_data("the number of checksums does not match the payload"));
+        return Err(invalid_data("a network message has the wrong number of checksums for its data"));
     }
     Ok(ParsedHead {
         head,

@@ -93,7 +93,7 @@ pub(crate) async fn apply(top: &TopSettings, args: &AccessApply) -> Result<()> {
     let file = AccessFile::read(&path, &root)?;
     if args.prune && file.description == Description::default() {
         return Err(usage_error(
-            "the file is empty, so --prune would remove all users and keys: check the command that wrote the file",
+            "the file is empty, so --prune would remove all users and keys; nothing was changed. If a command generated the file, check that command",
         ));
     }
     let connected =

@@ -116,7 +116,7 @@ fn check_none_left_out(left_out: &[String]) -> Result<()> {
     if left_out.is_empty() {
         return Ok(());
     }
-    let what = format!("not every disk is scrubbed: {}", left_out.join("; "));
+    let what = format!("some disks were not scrubbed: {}", left_out.join("; "));
     Err(error_with_advice(exit::UNAVAILABLE, what, "`gfs disk list` shows the state of each disk"))
 }
 

@@ -306,7 +306,8 @@ impl Checker<'_> {
         let mut first = unchecked.first().map(|(_, error)| error.clone().into());
         for Volume { path, .. } in self.session.fs.admin().unlisted_volumes().await? {
             let why =
-                "chunkservers store chunks of this volume, but the root group does not list it".to_owned();
+                "chunkservers store chunks of this volume, but the cluster's main masters don't list it"
+                    .to_owned();
             let error = Error::from(Cause::VolumeUnavailable { volume: path.clone(), why });
             let step = format!("start its masters, and run `gfs volume attach {}`", shell_quote(&path));
             first.get_or_insert_with(|| exit::with_advice(error.clone(), &step));
@@ -561,7 +562,7 @@ async fn retry_until_counted<T>(
     let waited = tokio::time::timeout(COUNT_TIMEOUT, counted).await;
     waited.unwrap_or_else(|_| {
         Err(Cause::unavailable(
-            "the leader still waits for the chunkservers to report their replicas: try again later",
+            "the leading master is still waiting for the chunkservers to report their replicas: try again later",
         )
         .into())
     })

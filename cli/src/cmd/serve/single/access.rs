@@ -33,7 +33,7 @@ impl WantedAccess {
             && file.as_ref().is_some_and(|file| file.description.private_buckets == Some(false))
         {
             return Err(usage_error(
-                "the access file has private-buckets = false: remove that, or --private-buckets",
+                "--private-buckets contradicts private-buckets = false in the access file: remove one of the two",
             ));
         }
         Ok(Self { root: root.to_owned(), private_buckets, file })
@@ -42,7 +42,7 @@ impl WantedAccess {
     pub(super) async fn apply(&self, fs: &Gfs) -> Result<()> {
         let root = &self.root;
         if root != "/" {
-            fs.create_dir(root).parents().await.with_context(|| format!("can't make --root {root}"))?;
+            fs.create_dir(root).parents().await.with_context(|| format!("can't create {root} (--root)"))?;
         }
         let deadline = Instant::now() + VERSION_TIMEOUT;
         while (self.private_buckets || self.file.is_some())

@@ -83,7 +83,7 @@ impl ServerPlan<'_> {
             Role::Master => {
                 let address = master
                     .as_ref()
-                    .context("internal error: a master was to be started on a drive that has none")?;
+                    .context("internal error: can't start a master on a drive without a master address")?;
                 command.arg("--data").arg(directory.master());
                 command.arg("--invite-file").arg(directory.invitation());
                 let joined = self.drives.usable.iter().filter_map(Drive::joined_master);

@@ -249,7 +249,7 @@ pub(super) fn refuse_data_of_others(path: &Path) -> Result<()> {
     let shown = path.display();
     if has(".minio.sys") {
         return Err(usage_error(format!(
-            "{shown} has the data of MinIO (.minio.sys), which gfs can't read: give gfs an empty volume or directory, run both, \
+            "{shown} has the data of MinIO (.minio.sys), which gfs can't read: give gfs an empty volume or directory, run gfs and MinIO side by side, \
              and copy the buckets with `mc mirror` or `rclone sync` (docs/from-minio.md)"
         )));
     }

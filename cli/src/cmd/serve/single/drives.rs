@@ -87,7 +87,7 @@ impl Drives {
         for (position, (index, addresses)) in roster.order.iter().zip(wanted).enumerate() {
             let wanted = WantedDrive { path: paths[*index].to_owned(), ..addresses.clone() };
             let checked = match directory::was_used(&wanted.path) {
-                _ if roster.foreign.contains(index) => Err("belongs to another store"),
+                _ if roster.foreign.contains(index) => Err("belongs to another gfs installation"),
                 _ if directory::refuse_data_of_others(&wanted.path).is_err() => {
                     Err("has the data of another program")
                 }
@@ -126,7 +126,7 @@ impl Drives {
         } else if drives.usable.iter().all(|drive| drive.joined_master().is_none()) {
             let first = drives.unusable.into_iter().next();
             return Err(first.map_or_else(
-                || anyhow!("none of the usable drives has a master's data, which is kept on the first drives: list all drives in --data"),
+                || anyhow!("none of the usable drives has a master's data (the masters keep their data on the first drives of the store): list all of the store's drives in --data"),
                 |drive| drive.error,
             ));
         }

@@ -20,7 +20,7 @@ const HEAD_BYTES_MAX: u64 = 1024;
 
 /// Every failure has the code 1: Docker reserves the others.
 pub(crate) async fn run(flags: args::Health) -> Result<()> {
-    let step = "the log of the gateway and `gfs cluster status` say more";
+    let step = "see the gateway's log and `gfs cluster status` for the cause";
     print_line(check(flags).await.map_err(|error| error_with_advice(exit::OTHER, message_of(&error), step))?)
 }
 
@@ -36,7 +36,10 @@ async fn check(flags: args::Health) -> Result<&'static str> {
                     return Ok("nothing to check: `gfs single` does not run here");
                 }
                 read => read.with_context(|| {
-                    format!("can't find `gfs single` in {}: add --data DIR, or HOST:PORT", data.display())
+                    format!(
+                        "can't find the data of `gfs single` in {}: add --data DIR or HOST:PORT",
+                        data.display()
+                    )
                 })?,
             }
         }
@@ -45,7 +48,7 @@ async fn check(flags: args::Health) -> Result<&'static str> {
     let head = tokio::time::timeout(TIMEOUT, ask(&address))
         .await
         .map_err(|_| anyhow!("{address} does not answer: it may still be starting"))?
-        .with_context(|| format!("can't ask {address}"))?;
+        .with_context(|| format!("can't ask {address} for its health"))?;
     let line = head.lines().next().unwrap_or_default();
     match line.split(' ').nth(1) {
         Some("200") if head.contains("\nx-gfs-degraded: true") => Ok(
@@ -57,7 +60,7 @@ async fn check(flags: args::Health) -> Result<&'static str> {
         Some("200") => Ok("healthy"),
         Some("503") => {
             bail!(
-                "the gateway at {address} is not ready: it has no leading master, no chunkserver, no valid token, or too many connections"
+                "the gateway at {address} is not ready: either it reaches no leading master or no chunkserver, or it has no valid token, or it has too many connections"
             )
         }
         _ => bail!("{address} is not a gateway of release 0.7.0 or later: it answers {:?}", line.trim()),

@@ -41,7 +41,7 @@ impl Surroundings {
                 Err("is empty and not the root of a file system, so it is probably not mounted")
             }
             EmptyDrives::Auto if is_on_system_disk || former_depth.is_some_and(|former| depth > former) => {
-                Err("is empty and seems not to be mounted (`--empty-drives any` uses it all the same)")
+                Err("is empty and seems not to be mounted (`--empty-drives any` turns this check off)")
             }
             EmptyDrives::Auto | EmptyDrives::Mounted | EmptyDrives::Any => Ok(()),
         }

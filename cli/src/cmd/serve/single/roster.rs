@@ -66,7 +66,7 @@ impl Roster {
         if paths.len() < count {
             let path = own.first().map_or(paths[0], |index| paths[*index]).display();
             return Err(usage_error(format!(
-                "{path} belongs to a store of {count} drives: give all of them, including those that have failed"
+                "{path} belongs to a store of {count} drives, but fewer were given: give all of them, including those that have failed"
             )));
         }
         let mut order = vec![None; paths.len()];
@@ -101,7 +101,7 @@ fn choose_store(paths: &[&Path], claims: &[Claim]) -> Result<Option<ClusterId>> 
                 its.map(|(path, _)| path.display().to_string()).collect::<Vec<_>>().join(" and ")
             };
             Err(usage_error(format!(
-                "the drives belong to different stores, and none has a majority ({}): replace the wrong ones with empty drives",
+                "the drives belong to different stores, and no store has a majority of them ({}): replace the drives of the stores that you don't want with empty drives",
                 tied.iter().map(drives_of).collect::<Vec<_>>().join("; ")
             )))
         }

@@ -75,7 +75,7 @@ impl Setup<'_> {
             }
             let token = self.make_token(&running).await?;
             self.drives.write_to_each(|directory| save_token(&directory.token(), &token))?;
-            self.try_token(DataDirectory::token).await?.context("the masters refuse the new token")
+            self.try_token(DataDirectory::token).await?.context("the masters refuse the new admin token")
         })
         .await
     }

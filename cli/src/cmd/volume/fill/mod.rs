@@ -94,7 +94,7 @@ async fn check_volume_and_source(fs: &Gfs, volume: &Named, source: &Named) -> Re
     }
     // Guard fill_from_itself: the rounds would change their own source.
     if group.owns(source.entry.id.raw()) {
-        return Err(usage_error(format!("--from {}: name a directory outside of the volume", source.path)));
+        return Err(usage_error(format!("--from {} must be a directory outside of the volume", source.path)));
     }
     for inner in &volumes {
         let path = inner.path.as_str();
@@ -119,7 +119,7 @@ async fn check_versions(fs: &Gfs, args: &VolumeFill, volume: &Named, source: &Na
     let usage = fs.own_usage(source.entry.id).await?;
     // Guard fill_drops_versions: the operator removes the source afterwards.
     if !args.without_versions && (usage.versioning != Versioning::Off || usage.versioned_directories > 0) {
-        let what = format!("{} has versions, and neither they nor an object lock can be copied", source.path);
+        let what = format!("{} has versions, but versions and object locks can't be copied", source.path);
         return Err(error_with_advice(exit::USAGE, what, "--without-versions copies only the current files"));
     }
     Ok(())
@@ -180,7 +180,7 @@ async fn fill(
             }
         }
     }
-    let what = format!("{} still changes after {ROUNDS_MAX} rounds, last at {last_change}", source.path);
+    let what = format!("{} still changes after {ROUNDS_MAX} passes, last at {last_change}", source.path);
     let step = format!(
         "stop the programs that write there, then continue with `gfs volume fill {} --from {}`",
         shell_quote(&top.path),

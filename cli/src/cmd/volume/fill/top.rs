@@ -69,10 +69,10 @@ impl ClosedTop {
             return Ok(top);
         }
         let what = format!(
-            "another `gfs volume fill` has taken {} over, or the volume was opened to users meanwhile",
+            "this command can't go on filling {}: either another `gfs volume fill` has taken over, or the volume was opened to users meanwhile",
             self.path
         );
-        Err(error_with_advice(exit::OTHER, what, "let the other command finish"))
+        Err(error_with_advice(exit::OTHER, what, "if another fill is running, let it finish"))
     }
 
     /// Gives the top directory the attributes of the source.

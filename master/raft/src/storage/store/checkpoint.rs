@@ -215,9 +215,9 @@ pub(crate) fn open_checkpoint(path: &Path) -> io::Result<CheckpointHandle> {
     })?;
     let (body, crc) = bytes
         .split_last_chunk::<4>()
-        .ok_or_else(|| codec::invalid_data("a checkpoint's manifest is too short"))?;
+        .ok_or_else(|| codec::invalid_data("the file list of a database checkpoint is cut off"))?;
     if crc32fast::hash(body).to_be_bytes() != *crc {
-        return Err(codec::invalid_data("a checkpoint's manifest is damaged"));
+        return Err(codec::invalid_data("the file list of a database checkpoint is damaged"));
     }
     let row: ManifestRow = codec::from_disk(body.to_vec())?;
     for file in &row.files {
@@ -225,7 +225,7 @@ pub(crate) fn open_checkpoint(path: &Path) -> io::Result<CheckpointHandle> {
         let path = path.join(&file.name);
         if none_if_absent(&path, fs::metadata(&path))?.is_none_or(|found| found.len() != file.length) {
             return Err(codec::invalid_data(
-                "a file of a checkpoint is missing, or its length differs from the manifest",
+                "a checkpoint (a copy of the master's database) is incomplete: one of its files is missing or has the wrong length",
             ));
         }
     }

@@ -73,7 +73,9 @@ impl PieceOrders<'_> {
             .filter(|coded| coded.code == code && coded.source == confirmed && coded.length <= chunk_bytes)
         {
             Some(coded) => Ok((coded, reply.description)),
-            None => Err(Error::internal(format!("{server} has sent wrong coding metadata for {handle}"))),
+            None => {
+                Err(Error::internal(format!("{server} sent invalid erasure-coding details for {handle}")))
+            }
         }
     }
 

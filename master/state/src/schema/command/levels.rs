@@ -139,6 +139,6 @@ pub fn check_cluster_version_is_known(level: u32) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the cluster has version {level}, and this release knows only {LEVEL}: start this master with the newer release"
+        "the cluster has version {level}, and this release supports only versions up to {LEVEL}: start this master with the newer release"
     ))
 }

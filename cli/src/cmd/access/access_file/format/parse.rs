@@ -392,7 +392,7 @@ fn take_versions(table: &mut Table<'_>, bucket: &mut BucketEntry) {
     bucket.retention = table.one("retention", or_word("none", parse_default_retention));
     bucket.longest_retention = table.one("longest-retention", parse_period);
     if bucket.lock == Some(true) && bucket.versioning.is_some_and(|it| it != Versioning::On) {
-        table.refuse("versions", "a bucket with an object lock needs versioning: write \"on\"");
+        table.refuse("versions", "an object lock needs versioning: write versions = \"on\"");
     }
     for name in ["retention", "longest-retention"] {
         if table.has(name) && bucket.lock != Some(true) {

@@ -178,7 +178,7 @@ impl<'a> Table<'a> {
     pub(super) fn finish(self, what: &str) -> Lines {
         for (name, value) in &self.left {
             let dots = if value.is_table() { "; write a name with dots in quotes" } else { "" };
-            let text = format!("{what} has no such setting, only {}{dots}", self.known.join(", "));
+            let text = format!("{what} has no such setting; it allows only {}{dots}", self.known.join(", "));
             self.reader.refuse(self.lines.of(name), &text);
         }
         self.lines

@@ -109,7 +109,7 @@ impl Plan {
         for step in &self.steps {
             let done = Box::pin(step.carry_out(fs, &self.root)).await;
             done.with_context(|| {
-                format!("can't apply the {} (the next run continues with this step)", step.subject())
+                format!("can't apply the {} (run the command again to resume at this step)", step.subject())
             })?;
         }
         Ok(())

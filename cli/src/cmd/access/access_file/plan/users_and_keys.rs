@@ -105,7 +105,7 @@ impl Planner<'_> {
             self.refuse(
                 subject,
                 "",
-                "`gfs single` or the Helm chart manages this user: leave it out of the file",
+                "`gfs single` or the Helm chart manages this user: remove the user from the access file",
             );
         }
         if let Some(old) = old.filter(|old| old.kind != user.kind) {
@@ -113,12 +113,12 @@ impl Planner<'_> {
             let flag =
                 if user.kind == UserKind::User { format!("uid {}", user.uid) } else { kind.to_owned() };
             let text = format!(
-                "{name} is of the kind {was}, and changing the kind revokes its token: first run `gfs user add {name} --replace --{flag}`"
+                "the file would change the kind of the user {name}, which is now {was}. That revokes the user's token, so first run `gfs user add {name} --replace --{flag}`"
             );
             self.refuse(subject, "kind", text);
         }
         if user.root && user.kind != UserKind::Host {
-            self.refuse(subject, "root", "only a host can act as root: add kind = \"host\"");
+            self.refuse(subject, "root", "root = true is allowed only with kind = \"host\"");
         }
         if let Some(path) = &user.directory {
             if !matches!(user.kind, UserKind::User | UserKind::Host) {
@@ -177,7 +177,7 @@ impl Planner<'_> {
             )),
             Some(user) if can_have_keys(user) => Ok(user),
             Some(_) => Err(format!(
-                "{name} is confined to a directory or is not an ordinary user, and so can't have keys: name an ordinary user"
+                "{name} can't have S3 keys: name an ordinary user (kind = \"user\") who is not confined to a directory"
             )),
         }
     }
@@ -188,7 +188,7 @@ impl Planner<'_> {
             return self.refuse(
                 &subject,
                 "",
-                "this is the root key, which `gfs single` manages: leave it out",
+                "this is the root key, which `gfs single` manages: leave it out of the access file",
             );
         }
         let present = old.cloned().unwrap_or_default();
