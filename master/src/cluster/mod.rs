@@ -287,6 +287,7 @@ impl Cluster {
             self.replicas_with(handle, confirmed).map(|(id, _, replica)| (id, replica)).collect();
         let shards = self.shards_by_row(handle, chunk);
 
+        self.strays.forget_chunk(handle);
         self.strays.note_strays(handle, chunk, &held, &shards);
         self.update_chunk_with_pieces(handle, chunk, &held, &shards, now);
     }

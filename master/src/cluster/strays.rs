@@ -16,6 +16,11 @@ impl Strays {
         self.0.remove(&(handle.chunk(), server));
     }
 
+    pub(super) fn forget_chunk(&mut self, handle: ChunkHandle) {
+        let all = (handle, ServerId::default())..=(handle, ServerId::from_raw(u64::MAX));
+        self.0.extract_if(all, |_| true).for_each(drop);
+    }
+
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.0.len()
@@ -45,9 +50,6 @@ impl Strays {
         held: &[(ServerId, ReportedReplica)],
         shards: &[ReportedShard],
     ) {
-        self.0
-            .extract_if((handle, ServerId::default())..=(handle, ServerId::from_raw(u64::MAX)), |_| true)
-            .for_each(drop);
         let members = chunk.filter(|chunk| chunk.coded().is_none()).map_or(&[][..], |chunk| &chunk.members);
         self.0.extend(held.iter().filter(|(id, _)| !members.contains(id)).map(|(id, _)| (handle, *id)));
         let unnamed = shards.iter().filter(|shard| chunk.is_none_or(|chunk| !shard.is_named(chunk)));
