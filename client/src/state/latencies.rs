@@ -81,7 +81,12 @@ impl Latencies {
     }
     /// When an answer is late; `None` until enough answers are recorded.
     fn late_after(&self, size: ReadSize) -> Option<Duration> {
-        self.table().lock().estimators.get(&size)?.late_after(size.late_after_min())
+        self.table()
+            .lock()
+            .estimators
+            .get(&size)
+            .filter(|it| it.is_settled())?
+            .late_after(size.late_after_min())
     }
 
     /// Notes that a server has caused this wait while one of its peers was quick.

@@ -38,14 +38,19 @@ impl LatencyEstimator {
             self.latest.drain(..SAMPLES_STEP);
         }
         self.latest.push_back(took);
-        if self.latest.len().is_multiple_of(SAMPLES_STEP) {
+        if !self.is_settled() || self.latest.len().is_multiple_of(SAMPLES_STEP) {
             let mut sorted: Vec<Duration> = self.latest.iter().copied().collect();
             sorted.sort_unstable();
             self.median = sorted.get(sorted.len() / 2).copied();
         }
     }
 
-    /// The [`late_limit`] of the latest answers; `None` until enough are recorded.
+    /// Whether enough answers are recorded that a few unusual ones don't decide the estimate.
+    pub fn is_settled(&self) -> bool {
+        self.latest.len() >= SAMPLES_STEP
+    }
+
+    /// The [`late_limit`] of the latest answers; `None` before the first.
     pub fn late_after(&self, at_least: Duration) -> Option<Duration> {
         self.median.map(|median| late_limit(median, at_least))
     }
@@ -107,8 +112,9 @@ mod tests {
     #[test]
     fn a_few_slow_answers_leave_the_estimate_alone() {
         let mut estimator = LatencyEstimator::default();
-        (1..SAMPLES_STEP).for_each(|_| estimator.record(ms(10)));
         assert_eq!(estimator.late_after(ms(1)), None);
+        (1..SAMPLES_STEP).for_each(|_| estimator.record(ms(10)));
+        assert_eq!((estimator.late_after(ms(1)), estimator.is_settled()), (Some(ms(40)), false));
         (0..100).for_each(|at| estimator.record(ms(if at % 4 == 0 { 5000 } else { 10 })));
         assert_eq!([1, 50].map(|min| estimator.late_after(ms(min))), [Some(ms(40)), Some(ms(50))]);
         (0..SAMPLES_MAX).for_each(|_| estimator.record(ms(100)));
