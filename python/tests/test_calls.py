@@ -285,7 +285,7 @@ def test_bad_arguments_are_refused(fs, home, monkeypatch):
         (lambda: gfs.Gfs(patience=-1), "seconds"),
         (lambda: gfs.Gfs(durability="fast"), "synced"),
         (lambda: fs.write(path, "", only_new=True, fresh=True), "exclude each other"),
-        (lambda: fs.write(path, "", if_unchanged="yesterday"), "no version"),
+        (lambda: fs.write(path, "", if_unchanged="yesterday"), "not a valid entry version"),
         (lambda: fs.write(f"{home}/\udcff", ""), "UTF-8"),
         (lambda: fs.open(path, "rw"), "invalid mode"),
         (lambda: fs.open(path, "a", if_unchanged="1-1"), "need mode 'w'"),

@@ -87,7 +87,7 @@ fn rules_that_would_do_nothing_are_refused_by_name() {
         (false, "can't have empty", format!("{deny},'Action':'s3:*','Resource':'@b//x'")),
         (
             false,
-            "no s3:prefix",
+            "no condition key s3:prefix",
             format!(
                 "{deny},'Action':'s3:GetObject','Resource':'*','Condition':{{'StringLike':{{'s3:prefix':'a'}}}}"
             ),

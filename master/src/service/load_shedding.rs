@@ -75,7 +75,7 @@ mod tests {
         {
             tokio::time::sleep(idle).await;
             let began = Instant::now();
-            assert!(matches!(shedder.clone().admit(Method::MasterStat).await, Err(Error::Busy { .. })));
+            assert!(matches!(shedder.clone().admit(Method::MasterStat).await, Err(Error::Overloaded { .. })));
             assert_eq!(began.elapsed(), wait);
         }
     }

@@ -68,7 +68,7 @@ def test_scaling_down_keeps_a_server_for_each_shard(shared: Release) -> None:
     check_coded(shared)
 
     shared.upgrade({"chunkserver": {"count": 3}}, wait=False)
-    expect_event(shared, "ScalingWaits", "want 4 shards")
+    expect_event(shared, "ScalingWaits", "need 4 shards")
     stays("all pods run", lambda: shared.namespace.pod("gfs-chunkserver-3").is_ready(), 10)
     check_coded(shared)
 

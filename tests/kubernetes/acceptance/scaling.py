@@ -57,7 +57,7 @@ def test_drain_that_is_refused_stops_no_pod(shared: Release) -> None:
     shared.client().sh("gfs put --replication 4 /etc/passwd /four")
     until("the file has its replicas", lambda: shared.gfs("fsck"))
     shared.upgrade({"chunkserver": {"count": 3}}, wait=False)
-    expect_event(shared, "ScalingWaits", "want 4 replicas")
+    expect_event(shared, "ScalingWaits", "need 4 replicas")
     stays("all pods run", lambda: shared.namespace.pod("gfs-chunkserver-3").is_ready(), 10)
     scale(shared, "chunkserver", 4)
     assert claims(shared, "chunkserver") == before

@@ -52,7 +52,7 @@ async fn stops_and_drains_are_judged_by_the_margin() {
     let (code, text) = coded.exit_code_and_output(&["server", "drain", &first]);
     assert!(code == 0 && text.contains("safe to remove"), "{text}");
     let (code, text) = coded.exit_code_and_output(&["server", "drain", &second]);
-    assert!(code != 0 && text.contains("want 4 shards"), "{text}");
+    assert!(code != 0 && text.contains("need 4 shards"), "{text}");
     coded.kill_holders_of(&chunk, &[0, 1, 2]).await;
     coded.assert_content(PATH, &bytes).await;
 }

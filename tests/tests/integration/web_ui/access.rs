@@ -257,7 +257,7 @@ async fn share_links_are_listed_revoked_and_turned_off() {
     assert_has(&ann.get("files?path=/work/a").body, &["<h3>Share links", "revoke-link"]);
     for (dialog, note) in [
         (team.about("delete", "/work/a").await, "1 share link is revoked"),
-        (team.about("rename", "/work").await, "2 share links end"),
+        (team.about("rename", "/work").await, "2 share links are revoked"),
         ("do=upload&path=/work/a".to_owned(), "1 share link is revoked"),
     ] {
         assert_has(&boss.get(&format!("ask?{dialog}")).body, &[note]);
