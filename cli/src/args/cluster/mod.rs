@@ -1,6 +1,6 @@
 //! The arguments of the commands in `cmd/cluster/`.
 //!
-//! May use: `common_flags`.
+//! May use: `common_flags`, `layers`.
 
 pub(crate) mod chunkservers;
 pub(crate) mod disks;

@@ -1,6 +1,6 @@
 //! The arguments of the commands in `cmd/serve/`.
 //!
-//! May use: `cluster`, `common_flags`.
+//! May use: `cluster`, `common_flags`, `layers`.
 
 pub(crate) mod dev;
 pub(crate) mod gateway;

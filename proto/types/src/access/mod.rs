@@ -3,7 +3,7 @@
 //! A connection presents a [`Credential`] once, during or right after its TLS handshake. At each call the server
 //! resolves the credential to a [`Caller`] again, and asks the [`table`] whether this caller may make the call.
 //!
-//! <!-- May use: `error`, `id`, `units`, `wire`. -->
+//! <!-- May use: `cache`, `error`, `id`, `units`, `wire`. -->
 
 pub mod chunk_token;
 mod credential;
