@@ -180,7 +180,7 @@ impl fmt::Display for Wait {
         let rounded_up =
             |left: &Duration| show_rough_duration(left.saturating_add(Duration::from_millis(999)));
         match self {
-            Self::TooShort => f.write_str("Too small to gain from erasure coding."),
+            Self::TooShort => f.write_str("Too short to gain from erasure coding."),
             Self::Sparse => f.write_str("It consists mostly of holes, so shards would save no space."),
             Self::SharesBytes => f.write_str(
                 "Its replicas share their bytes with a snapshot or a copy, so shards would save no space.",

@@ -36,7 +36,7 @@ fn as_text(path: &str, entry: &Attributes, volume: Option<&Volume>, names: &mut 
     if entry.is_file() {
         let length = entry.length.map(|bytes| format!("{bytes} bytes ({})", show_bytes(bytes)));
         line("length", length.as_deref().unwrap_or("? bytes"));
-        let replicas = entry.replication.map(|count| format!(", replication {count}")).unwrap_or_default();
+        let replicas = entry.replication.map(|count| format!(", {count} replicas each")).unwrap_or_default();
         line("chunks", &format!("{}{replicas}", entry.chunk_count));
     }
     if entry.versioning != Versioning::Off {

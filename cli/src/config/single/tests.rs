@@ -194,7 +194,7 @@ fn files_of_windows_give_the_same_secret() {
 fn refusal_of_a_key_names_the_variable_and_hides_its_value() {
     for (variables, named) in [
         (&[("GFS_S3_KEY", "admin"), ("GFS_S3_SECRET", "hush")][..], "GFS_S3_SECRET: "),
-        (&[("MINIO_ROOT_PASSWORD", "hush-hush")], "MINIO_ROOT_PASSWORD needs"),
+        (&[("MINIO_ROOT_PASSWORD", "hush-hush")], "MINIO_ROOT_PASSWORD gives the secret"),
         (&[("MINIO_ACCESS_KEY", "../hush")], "MINIO_ACCESS_KEY: "),
         (&[("GFS_S3_KEY", "admin"), ("GFS_S3_SECRET_FILE", "hush-hush")], "GFS_S3_SECRET_FILE names"),
     ] {

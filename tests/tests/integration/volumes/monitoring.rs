@@ -124,7 +124,7 @@ async fn volume_that_a_restored_root_group_lacks_is_found() {
     let incomplete = cluster.run_gfs(&["backup", &format!("{backup}-2")]).unwrap();
     assert!(
         incomplete.status.code() == Some(5)
-            && crate::complaint(&incomplete).contains("unlisted volume /photos"),
+            && crate::complaint(&incomplete).contains("lacks the volume /photos"),
         "{incomplete:?}"
     );
     operate(&cluster, unlisted["command"].as_str().unwrap().strip_prefix("gfs ").unwrap());
