@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use gfs_proto::id::ClientId;
 use gfs_proto::pacing::ExponentialBackoff;
+use gfs_proto::pb::registry_client::RegistryClient;
 use gfs_proto::size::ASKED_SESSIONS_MAX;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault, pb};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tonic::transport::Channel;
 
 use crate::state::server::Chunkserver;
 
@@ -88,7 +90,12 @@ pub(crate) async fn run_request_id_expiry(server: Arc<Chunkserver>, stop: Cancel
     let mut after = ClientId::default();
     let task = server.shared.tasks.task("sessions", "forgets the request ids of ended sessions", &stop);
     while task.pause(period).await {
-        if let Some(RoundResult { next, keep }) = task.step(run_expiry_round(&server, after)).await {
+        // Just after the start no leader is known, which is no failure.
+        let round = match server.leader.client() {
+            Some(leader) => task.step(run_expiry_round(&server, leader, after)).await,
+            None => None,
+        };
+        if let Some(RoundResult { next, keep }) = round {
             (after, period) = (next, pause_before_next_round(next, keep));
             backoff.reset();
         } else {
@@ -110,10 +117,13 @@ struct RoundResult {
     keep: Duration,
 }
 
-async fn run_expiry_round(server: &Arc<Chunkserver>, after: ClientId) -> Result<RoundResult> {
+async fn run_expiry_round(
+    server: &Arc<Chunkserver>,
+    mut leader: RegistryClient<Channel>,
+    after: ClientId,
+) -> Result<RoundResult> {
     fault::try_reach("expiry::before_round").await?;
-    let mut leader =
-        server.leader.client().ok_or_else(|| Error::unavailable("the leading master is unknown"))?;
+
     let (store, handles) = (server.store.clone(), server.handles());
     let after = after.max(ClientId::from_raw(server.group.ids().start.saturating_sub(1)));
     let list = move || store.clients_with_requests(handles, after, CLIENTS_MAX);
