@@ -206,6 +206,17 @@ impl ServerTable {
         chunk.members.iter().filter_map(length).max().unwrap_or_default()
     }
 
+    /// Sets the length of replicas whose servers have not reported them yet.
+    pub(crate) fn fill_in_length(&mut self, handle: ChunkHandle, members: &[ServerId], length: u32) {
+        for id in members {
+            if let Some(server) = self.get_mut(id)
+                && let Some(replica) = server.replicas.get(handle).filter(|replica| replica.length == 0)
+            {
+                server.record_replica(handle, super::ReportedReplica { length, ..replica });
+            }
+        }
+    }
+
     /// About how many bytes each member stores.
     pub(crate) fn piece_length(&self, chunk: &Chunk) -> u32 {
         chunk.coded().map_or_else(

@@ -141,18 +141,23 @@ impl DraftHandles {
     }
 
     /// Notes that the content of new files is on these servers. Otherwise the chunks would seem lost until the servers
-    /// report them.
+    /// report them. Each chunk comes with its length, which repair needs to plan a bulk grant.
     pub(crate) fn record_published<'a>(
         &self,
-        chunks: impl IntoIterator<Item = (ChunkHandle, &'a [ServerId])>,
+        chunks: impl IntoIterator<Item = (ChunkHandle, u64, &'a [ServerId])>,
     ) {
         // Guard swept_with_old_view: the sweep holds this lock while it uses a view, which may not have the files yet.
         self.context.soft.with(|cluster, view, now| {
-            for (handle, members) in chunks {
+            for (handle, length, members) in chunks {
                 let Some(stored_after) = self.ranges.mark_published(handle) else { continue };
                 // The client may have repeated its request late, when the file was already deleted.
                 if let Ok(chunk) = read::chunk(view, handle) {
                     cluster.record_adoption(handle, ChunkVersion::NONE.next(), members, stored_after);
+                    cluster.servers.fill_in_length(
+                        handle,
+                        members,
+                        u32::try_from(length).unwrap_or_default(),
+                    );
                     cluster.update_chunk(handle, Some(&chunk), now);
                 }
             }

@@ -274,7 +274,7 @@ async fn published_draft_counts_as_healthy_before_any_report() {
         })
     };
     assert_eq!(health(), Health::Lost, "the servers have not reported their replicas");
-    stage.parts.drafts.record_published([(handle, &members[..])]);
+    stage.parts.drafts.record_published([(handle, 0, &members[..])]);
     assert_eq!(health(), Health::Healthy);
     assert!(stage.soft.with(|cluster, _, _| cluster.counted.weak().is_empty()));
 }
@@ -289,7 +289,7 @@ async fn draft_is_deleted_only_after_being_given_up() {
     let garbage = || garbage_on(&duties, 1);
     assert_eq!(garbage(), [], "the draft may still be published");
     // The file of one draft was published, and has been deleted for good since.
-    stage.parts.drafts.record_published([(drafts[0], &[][..])]);
+    stage.parts.drafts.record_published([(drafts[0], 0, &[][..])]);
     assert_eq!(garbage(), drafts[..1]);
     stage.pass(Duration::from_secs(61)).await;
     stage.parts.drafts.give_up_expired_drafts(&stage.reign).await.unwrap();
@@ -338,6 +338,6 @@ async fn draft_stays_open_while_the_sweep_has_an_older_view() {
     stage.propose(Command::RaiseLevel { level: LEVEL }).unwrap();
     let drafts = &stage.parts.drafts;
     let draft = drafts.allocate_handles(1).await.unwrap()[0];
-    let publish = || drafts.record_published([(draft, &[][..])]);
+    let publish = || drafts.record_published([(draft, 0, &[][..])]);
     check_protection_outlasts_view(&stage, publish, || !drafts.was_published(draft));
 }

@@ -63,7 +63,8 @@ impl pb::drafts_server::Drafts for FileService {
         let batch =
             self.propose_batch(request.request, command, &files, trails, Context::record_publication).await?;
         let published = files.iter().zip(&batch.entries).filter(|(_, entry)| entry.is_some());
-        self.context.parts.drafts.record_published(published.map(|(file, _)| (file.handle, &*file.members)));
+        let published = published.map(|(file, _)| (file.handle, file.length, &*file.members));
+        self.context.parts.drafts.record_published(published);
         let view = self.context.caller_view();
         let files = batch.replies(|entry| attributes::describe_committed_entry(&view, entry));
         Ok(Response::new(pb::PublishAllReply { files }))
@@ -82,7 +83,7 @@ impl pb::drafts_server::Drafts for FileService {
             let entry = EntryId::from_raw(request.entry);
             let command = Command::Add { at, entry, length, handle, members: members.clone(), changes };
             let added = self.context.propose_mutation(request.request, command).await?;
-            self.context.parts.drafts.record_published([(handle, &*members)]);
+            self.context.parts.drafts.record_published([(handle, length, &*members)]);
             return self.file_reply(added);
         }
         let mut changes =
@@ -109,7 +110,7 @@ impl pb::drafts_server::Drafts for FileService {
         } else {
             self.context.propose_mutation(request.request, command).await?
         };
-        self.context.parts.drafts.record_published([(handle, &*members)]);
+        self.context.parts.drafts.record_published([(handle, length, &*members)]);
         self.file_reply(published)
     }
 
@@ -122,7 +123,7 @@ impl pb::drafts_server::Drafts for FileService {
         let (file, length) = (EntryId::from_raw(request.file), request.length);
         let command = Command::PublishInto { file, length, handle, members: members.clone() };
         let published = self.context.propose_mutation(request.request, command).await?;
-        self.context.parts.drafts.record_published([(handle, &*members)]);
+        self.context.parts.drafts.record_published([(handle, length, &*members)]);
         self.file_reply(published)
     }
 }
