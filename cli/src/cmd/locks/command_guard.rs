@@ -11,7 +11,7 @@ use tokio::process::Child;
 
 use super::process_tree::ProcessTree;
 
-/// More than the token's variable and a process id need.
+/// More than the variable and a process id need.
 const INPUT_BYTES_MAX: u64 = 128;
 
 /// Dropping it ends the second process, and leaves the command alone.

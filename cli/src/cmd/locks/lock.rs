@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use gfs_client::fs::{ErrorKind, Lock};
+use gfs_proto::random::{Random, SystemRandom};
 use rustix::process::{Pid, Signal};
 
 use super::command_guard::CommandGuard;
@@ -19,6 +20,8 @@ use crate::files::remote_path::normalize_path;
 use crate::files::umask::{FILE_MODE, NewModes};
 
 const TOKEN_VARIABLE: &str = "GFS_LOCK_TOKEN";
+/// Marks the processes of one command. The token can't: locks of other clusters and volumes may have the same.
+const RUN_VARIABLE: &str = "GFS_LOCK_RUN";
 /// How long a lock that may be lost is still given back. The masters have mostly been silent for long by then.
 const LAST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -74,9 +77,14 @@ async fn take(session: &Session, path: &str, args: &args::Lock) -> Result<Lock> 
 async fn run_command(lock: &Lock, words: &[OsString], signals: &mut PassedSignals) -> Result<Ending> {
     let (program, arguments) =
         words.split_first().ok_or_else(|| usage_error("a command is needed after --"))?;
-    let mut guard = CommandGuard::start(&format!("{TOKEN_VARIABLE}={}", lock.token())).await?;
+    let run = SystemRandom.bits64().to_string();
+    let mut guard = CommandGuard::start(&format!("{RUN_VARIABLE}={run}")).await?;
     let mut command = tokio::process::Command::new(program);
-    command.args(arguments).env(TOKEN_VARIABLE, lock.token().to_string()).kill_on_drop(true);
+    command
+        .args(arguments)
+        .env(TOKEN_VARIABLE, lock.token().to_string())
+        .env(RUN_VARIABLE, run)
+        .kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| start_error(program, &error))?;
     let id = child
         .id()

@@ -203,8 +203,14 @@ async fn killed_holder_takes_its_command_along() {
     let (cluster, fs) = start().await;
     let holder = ShellHolder::start_with_traps(&cluster, &["/f"], "trap '' TERM", STUBBORN);
     let token = holder.token;
+    // Like the command of a lock with the same token in another cluster.
+    let mut bystander =
+        Command::new("sleep").arg("60").env("GFS_LOCK_TOKEN", token.to_string()).spawn().unwrap();
     holder.signal(Signal::KILL);
     holder.end().await;
+    let ended = bystander.try_wait().unwrap();
+    bystander.kill().and_then(|()| bystander.wait()).unwrap();
+    assert_eq!(ended, None, "another lock's command was ended too");
     // A client on the holder's machine need not wait for 33 s of silence.
     assert!(fs.lock("/f").wait(Duration::from_secs(25)).await.unwrap().token() > token);
 }
