@@ -34,7 +34,7 @@ async function codeFiles(browser) {
     await showFilm(person);
     await person.sees(/Chunk 0: .*4\+2 needs 6 chunkservers/);
 
-    await setCode(person, { code: "2+2" }, "code=2+2", /in 4 chunks.*Saved3(\.0+)? MiB.*Too short/);
+    await setCode(person, { code: "2+2" }, "code=2+2", /in 4 chunks.*Saved3\.9 MiB.*Too short/);
     await person.inspect("overview");
     await showFilm(person);
     await person.sees("4 of 4, as 2+2");
