@@ -19,6 +19,7 @@ use crate::state::change_journal::Change;
 use crate::state::groups::Groups;
 pub use crate::state::inventory::{Inventory, ReplicaPage};
 use crate::state::server::Chunkserver;
+use crate::state::upkeep::prune_lists_and_lost_chunks;
 use crate::store::Store;
 use crate::{ChunkserverConfig, Gate, MasterChannel, ReplicaHandler, accept_connections};
 
@@ -80,7 +81,7 @@ impl EmulatedServer {
             let tidy = server.shared.tasks.task("cleanup", "drops expired reports", &stop).every(
                 TIDY_PERIOD,
                 || async {
-                    server.prune_lists_and_lost_chunks();
+                    prune_lists_and_lost_chunks(&server);
                     Ok(())
                 },
             );

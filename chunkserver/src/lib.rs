@@ -54,11 +54,16 @@ use crate::masters::crash_reporter::CrashReporter;
 use crate::masters::credentials::CredentialKeeper;
 use crate::masters::heartbeat::ServerInfo;
 use crate::masters::registration::RegistrationStatus;
+use crate::masters::shutdown::announce_shutdown;
 use crate::requests::data_handler::ReplicaHandler;
 use crate::requests::grpc_service::ControlService;
+use crate::requests::prefetch::drop_unused_prefetches;
 use crate::requests::shards::ShardService;
 use crate::state::groups::Groups;
 use crate::state::server::Chunkserver;
+use crate::state::upkeep::ask_what_is_committed;
+use crate::state::upkeep::mark_commits_and_list_unknown;
+use crate::state::upkeep::prune_lists_and_lost_chunks;
 use crate::store::Store;
 
 pub use config::{BUFFER_BYTES_DEFAULT, ChunkserverConfig, SCRUB_PERIOD_DEFAULT};
@@ -138,7 +143,7 @@ pub async fn run_with_store(
     let ending = stop.clone();
     tasks.spawn(async move {
         asked.cancelled().await;
-        let announcements: Vec<_> = leaving.served().map(|server| server.announce_shutdown()).collect();
+        let announcements: Vec<_> = leaving.served().map(|server| announce_shutdown(server)).collect();
         join_all(announcements).await;
         ending.cancel();
     });
@@ -167,7 +172,7 @@ pub async fn run_with_store(
     }
 
     crash_reporter.iter().for_each(|crash_reporter| crash_reporter.dismiss());
-    groups.all().for_each(|server| drop(server.mark_commits_and_list_unknown()));
+    groups.all().for_each(|server| drop(mark_commits_and_list_unknown(server)));
     let store = server.store.clone();
     let closed = environment.workers.run(move || store.close()).await?;
     closed.map_err(|error| server.to_wire_error(&error))?;
@@ -300,7 +305,7 @@ async fn run_cleanup(groups: Arc<Groups>, data: Arc<DataPlane<ReplicaHandler>>, 
     let mut rounds = 0;
     let step = || {
         data.buffer().drop_expired();
-        groups.all().for_each(|server| server.prune_lists_and_lost_chunks());
+        groups.all().for_each(|server| prune_lists_and_lost_chunks(server));
         groups.report_changed_conditions();
         rounds += 1;
         if rounds % LOG_ROUNDS == 0 {
@@ -316,7 +321,7 @@ async fn run_unloading(groups: Arc<Groups>, task: Task) {
         let unloading = groups.clone();
         let unload = move || {
             unloading.all().for_each(|server| server.unload_idle_chunks());
-            unloading.root.drop_unused_prefetches();
+            drop_unused_prefetches(&unloading.root);
         };
         task.step(groups.root.environment.workers.run(unload)).await;
     }
@@ -328,7 +333,7 @@ async fn run_commit_tracking(groups: Arc<Groups>, task: Task) {
         round += 1;
         let mut questions = Vec::new();
         for server in groups.served() {
-            questions.push(server.ask_what_is_committed(server.mark_commits_and_list_unknown(), round));
+            questions.push(ask_what_is_committed(server, mark_commits_and_list_unknown(server), round));
         }
         task.step(async { Ok(join_all(questions).await) }).await;
     }

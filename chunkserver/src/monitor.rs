@@ -10,35 +10,34 @@ use metrics::gauge;
 
 use crate::state::groups::Groups;
 use crate::state::server::Chunkserver;
+use crate::state::upkeep::disk_reports;
 
-impl Chunkserver {
-    pub(crate) async fn run_with_request_metrics<T>(
-        &self,
-        request: &'static str,
-        work: impl Future<Output = Result<T>>,
-    ) -> Result<T> {
-        let started = self.now();
-        let result = work.await;
-        let seconds = self.now().since(started).as_secs_f64();
-        metrics::histogram!(REQUEST_SECONDS, "request" => request).record(seconds);
-        self.shared.traffic.count_call(result.as_ref().is_err_and(gfs_proto::Error::is_fault));
-        if let Err(error) = &result {
-            metrics::counter!(REQUEST_ERRORS, "request" => request, "code" => format!("{:?}", error.grpc_code())).increment(1);
-        }
-        result
+pub(crate) async fn run_with_request_metrics<T>(
+    server: &Chunkserver,
+    request: &'static str,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let started = server.now();
+    let result = work.await;
+    let seconds = server.now().since(started).as_secs_f64();
+    metrics::histogram!(REQUEST_SECONDS, "request" => request).record(seconds);
+    server.shared.traffic.count_call(result.as_ref().is_err_and(gfs_proto::Error::is_fault));
+    if let Err(error) = &result {
+        metrics::counter!(REQUEST_ERRORS, "request" => request, "code" => format!("{:?}", error.grpc_code()))
+            .increment(1);
     }
-    fn reason_not_ready(&self) -> Option<String> {
-        if !self.is_validated() {
-            let text = "no leading master has answered within 3 s: is one running, and is --masters right?";
-            return Some(text.to_owned());
-        }
-        let failures = self
-            .disk_reports()
-            .into_iter()
-            .map(|(disk, _)| disk.failure.map(|failure| format!("{}: {failure}", disk.directory.display())));
-        let failures: Option<Vec<String>> = failures.collect();
-        failures.map(|failures| format!("no disk works: {}", failures.join("; ")))
+    result
+}
+fn reason_not_ready(server: &Chunkserver) -> Option<String> {
+    if !server.is_validated() {
+        let text = "no leading master has answered within 3 s: is one running, and is --masters right?";
+        return Some(text.to_owned());
     }
+    let failures = disk_reports(server)
+        .into_iter()
+        .map(|(disk, _)| disk.failure.map(|failure| format!("{}: {failure}", disk.directory.display())));
+    let failures: Option<Vec<String>> = failures.collect();
+    failures.map(|failures| format!("no disk works: {}", failures.join("; ")))
 }
 
 fn publish_health(directory: &str, health: &pb::DiskHealth) {
@@ -72,7 +71,7 @@ impl Monitored for Groups {
     fn update_gauges(&self) -> BoxFuture<'_, ()> {
         let measure = || {
             let root = &self.root;
-            for (disk, health) in root.disk_reports() {
+            for (disk, health) in disk_reports(root) {
                 let directory = disk.directory.display().to_string();
                 let set = |name: &'static str, value: u64| {
                     gauge!(name, "directory" => directory.clone()).set(gauge_value(value));
@@ -95,7 +94,7 @@ impl Monitored for Groups {
             let traffic = root.shared.traffic.totals();
             metrics::counter!("gfs_read_bytes_total").absolute(traffic.read_bytes);
             metrics::counter!("gfs_written_bytes_total").absolute(traffic.written_bytes);
-            gauge!("gfs_chunkserver_ready").set(gauge_value(root.reason_not_ready().is_none().into()));
+            gauge!("gfs_chunkserver_ready").set(gauge_value(reason_not_ready(root).is_none().into()));
             // Of several volumes that have had the same path, the last one counts.
             for volume in self.volumes() {
                 let path = volume.listed.borrow().path.to_string();
@@ -111,6 +110,6 @@ impl Monitored for Groups {
 
     /// A volume that is down does not count: the server is of use to all other groups.
     fn check_ready(&self) -> BoxFuture<'_, std::result::Result<(), String>> {
-        futures::future::ready(self.root.reason_not_ready().map_or(Ok(()), Err)).boxed()
+        futures::future::ready(reason_not_ready(&self.root).map_or(Ok(()), Err)).boxed()
     }
 }

@@ -24,8 +24,9 @@ use tokio::time::timeout;
 use crate::data::WriteRequest;
 use crate::masters::heartbeat::fuzz::FakeMasterConnection;
 use crate::requests::reconcile::parse_collect_reply;
+use crate::requests::{garbage, grant, reconcile, write};
 use crate::state::server::Chunkserver;
-use crate::state::session_expiry;
+use crate::state::{session_expiry, upkeep};
 use crate::store::{Content, Options, Store};
 
 /// Size of the simulated disk.
@@ -149,10 +150,11 @@ impl Stage {
         let answer = match dice.below(10) {
             0 | 1 => {
                 let request = grant(dice, head, handle, version);
-                server.store_version(request).map(|reply| assert_eq!(reply.version, version))
+                grant::store_version(server, request).map(|reply| assert_eq!(reply.version, version))
             }
-            2 => server
-                .reconcile(pb::ReconcileRequest {
+            2 => reconcile::reconcile(
+                server,
+                pb::ReconcileRequest {
                     head,
                     handle,
                     version,
@@ -160,18 +162,21 @@ impl Stage {
                     allows_gaps: dice.coin(),
                     lost_blocks: Default::default(),
                     copy_bytes_per_second: 0,
-                })
-                .await
-                .map(drop),
-            3 => server.activate(&pb::ActivateRequest { head, handle, version, ends_appends: false }),
-            4 => server.exclude(&pb::ExcludeRequest { head, handle, version }).map(drop),
+                },
+            )
+            .await
+            .map(drop),
+            3 => grant::activate(server, &pb::ActivateRequest { head, handle, version, ends_appends: false }),
+            4 => grant::exclude(server, &pb::ExcludeRequest { head, handle, version }).map(drop),
             5 => {
                 let other = pb::GarbageReplica { handle: number(dice, 4), version_max: version };
                 let more = dice.coin().then_some(other).into_iter().collect();
-                server
-                    .delete_replicas(pb::DeleteReplicaRequest { head, handle, version_max: version, more })
-                    .await
-                    .map(drop)
+                garbage::delete_replicas(
+                    server,
+                    pb::DeleteReplicaRequest { head, handle, version_max: version, more },
+                )
+                .await
+                .map(drop)
             }
             6 => {
                 let (copy, copy_version) = (number(dice, 4), number(dice, 8));
@@ -191,27 +196,29 @@ impl Stage {
                 };
                 let source = before.iter().find(|state| state.handle.raw() == handle);
                 let is_new = before.iter().all(|state| state.handle.raw() != copy);
-                server
-                    .copy_replica(
-                        &request,
-                        &crate::data::PushBuffer::new(server.environment.clock.clone(), 0),
-                    )
-                    .map(|made| {
-                        let now = server.store.state(ChunkHandle::from_raw(handle)).ok();
-                        assert_eq!(now.as_ref(), source, "a copy changed its source");
-                        let wanted = request.length.or_else(|| source.map(|source| source.length));
-                        assert!(!is_new || Some(made.length) == wanted);
-                    })
+                grant::copy_replica(
+                    server,
+                    &request,
+                    &crate::data::PushBuffer::new(server.environment.clock.clone(), 0),
+                )
+                .map(|made| {
+                    let now = server.store.state(ChunkHandle::from_raw(handle)).ok();
+                    assert_eq!(now.as_ref(), source, "a copy changed its source");
+                    let wanted = request.length.or_else(|| source.map(|source| source.length));
+                    assert!(!is_new || Some(made.length) == wanted);
+                })
             }
-            7 => server.inspect_replica(&pb::InspectReplicaRequest { head, handle, place: dice.coin() }).map(
-                |found| {
-                    let here = before.iter().find(|state| state.handle.raw() == handle);
-                    assert_eq!(found.present, here.is_some());
-                    assert!(here.is_none_or(
+            7 => grant::inspect_replica(
+                server,
+                &pb::InspectReplicaRequest { head, handle, place: dice.coin() },
+            )
+            .map(|found| {
+                let here = before.iter().find(|state| state.handle.raw() == handle);
+                assert_eq!(found.present, here.is_some());
+                assert!(here.is_none_or(
                         |here| (here.version.raw(), here.length) == (found.version, found.length)
                     ));
-                },
-            ),
+            }),
             8 => return self.member(dice, handle, version).await,
             _ => return self.append(dice, handle, version).await,
         };
@@ -228,7 +235,7 @@ impl Stage {
         let cluster = CLUSTER.to_string();
         if dice.coin() {
             let request = pb::CollectRequest { cluster, server: US, handle, version, verify: dice.coin() };
-            if let Ok(reply) = self.server.describe_content(&request) {
+            if let Ok(reply) = reconcile::describe_content(&self.server, &request) {
                 let content = self.server.store.content(ChunkHandle::from_raw(handle)).ok();
                 let held = parse_collect_reply(ChunkVersion::from_raw(version), reply);
                 assert_eq!(held.map(|(_, content, _)| content), content, "content changed in transit");
@@ -258,7 +265,7 @@ impl Stage {
             overwritten: dice.bytes(4).to_vec().into(),
         };
         let content = request.content.clone().map(Content::from);
-        if self.server.adopt(request).await.is_ok() {
+        if reconcile::adopt(&self.server, request).await.is_ok() {
             let state = self.server.store.state(ChunkHandle::from_raw(handle));
             assert!(state.is_ok_and(|state| state.adopted.raw() == version && !state.partial));
             assert!(content.is_some(), "adopted without any content");
@@ -284,7 +291,7 @@ impl Stage {
             timeout: Duration::from_secs(1),
         };
         let length = request.length;
-        if let Ok(reply) = self.server.mutate_chunk(request, Ok(Payload::new(0, bytes))).await {
+        if let Ok(reply) = write::mutate_chunk(&self.server, request, Ok(Payload::new(0, bytes))).await {
             assert!(reply.committed_length >= reply.offset.saturating_add(length));
         }
     }
@@ -352,9 +359,9 @@ impl Stage {
                 assert!(self.server.store.forget_requests(&over).is_ok());
             }
         }
-        self.server.start_new_epoch_if_expired();
-        self.server.prune_lists_and_lost_chunks();
-        drop(self.server.mark_commits_and_list_unknown());
+        upkeep::start_new_epoch_if_expired(&self.server);
+        upkeep::prune_lists_and_lost_chunks(&self.server);
+        drop(upkeep::mark_commits_and_list_unknown(&self.server));
     }
 
     /// Checks that the server and its store agree about every chunk.
@@ -370,7 +377,7 @@ impl Stage {
             "{stored:?}"
         );
         let epoch = self.server.epoch();
-        assert!(self.server.build_heartbeat(epoch, 1, 0).is_ok());
+        assert!(upkeep::build_heartbeat(&self.server, epoch, 1, 0).is_ok());
     }
 }
 

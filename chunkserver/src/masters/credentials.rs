@@ -36,36 +36,34 @@ impl Authenticator for Chunkserver {
     }
 }
 
-impl Chunkserver {
-    /// Tells the keeper that a master has refused this server's certificate in a heartbeat.
-    pub(crate) fn note_refused_certificate(&self) {
-        let inbox = &self.policy_inbox;
-        if inbox.accepted_at.lock().is_none_or(|at| self.now().since(at) >= ACCEPTED_FOR) {
-            inbox.is_refused.store(true, Ordering::Relaxed);
-        }
+/// Tells the keeper that a master has refused this server's certificate in a heartbeat.
+pub(crate) fn note_refused_certificate(server: &Chunkserver) {
+    let inbox = &server.policy_inbox;
+    if inbox.accepted_at.lock().is_none_or(|at| server.now().since(at) >= ACCEPTED_FOR) {
+        inbox.is_refused.store(true, Ordering::Relaxed);
     }
+}
 
-    /// Applies the access settings in the answer of the root group's leader: the key for checking chunk access tokens,
-    /// and any new policy.
-    pub(crate) fn take_access_update(&self, update: pb::AccessUpdate, masters: &[String]) {
-        *self.policy_inbox.accepted_at.lock() = Some(self.now());
-        match update.pass_key[..].try_into() {
-            Ok(key) => {
-                self.gate.set_pass_check(ChunkTokenCheck { key, oldest_epoch: update.oldest_pass_epoch })
-            }
-            Err(_) => self.reconnect_to_show_certificate(&update),
+/// Applies the access settings in the answer of the root group's leader: the key for checking chunk access tokens,
+/// and any new policy.
+pub(crate) fn take_access_update(server: &Chunkserver, update: pb::AccessUpdate, masters: &[String]) {
+    *server.policy_inbox.accepted_at.lock() = Some(server.now());
+    match update.pass_key[..].try_into() {
+        Ok(key) => {
+            server.gate.set_pass_check(ChunkTokenCheck { key, oldest_epoch: update.oldest_pass_epoch })
         }
-        if let Some(policy) = update.policy {
-            *self.policy_inbox.latest.lock() = Some((policy, masters.to_vec()));
-            self.policy_inbox.arrived.notify_one();
-        }
+        Err(_) => reconnect_to_show_certificate(server, &update),
     }
+    if let Some(policy) = update.policy {
+        *server.policy_inbox.latest.lock() = Some((policy, masters.to_vec()));
+        server.policy_inbox.arrived.notify_one();
+    }
+}
 
-    /// A leader sends no key for chunk access tokens if it has not seen this server's certificate: reconnect with TLS.
-    fn reconnect_to_show_certificate(&self, without_key: &pb::AccessUpdate) {
-        if self.gate.has_certificate() && without_key.policy.is_none() {
-            self.gate.end_plain_connections();
-        }
+/// A leader sends no key for chunk access tokens if it has not seen this server's certificate: reconnect with TLS.
+fn reconnect_to_show_certificate(server: &Chunkserver, without_key: &pb::AccessUpdate) {
+    if server.gate.has_certificate() && without_key.policy.is_none() {
+        server.gate.end_plain_connections();
     }
 }
 
@@ -80,7 +78,7 @@ impl Groups {
         });
         volume.has_newer_access.store(is_newer, Ordering::Relaxed);
         if let Some(update) = update.filter(|update| update.pass_key.is_empty()) {
-            self.root.reconnect_to_show_certificate(update);
+            reconnect_to_show_certificate(&self.root, update);
         }
     }
 

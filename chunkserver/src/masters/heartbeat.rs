@@ -13,13 +13,12 @@ use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ClusterId, Epoch, ServerId, Term};
 use gfs_proto::leader::MasterChannel;
-use gfs_proto::net;
 use gfs_proto::pb::registry_client::RegistryClient;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::task::Ticker;
 use gfs_proto::time::{HEARTBEAT_PERIOD, Moment, VALIDITY};
 use gfs_proto::volume::VolumeState;
-use gfs_proto::{Error, Result, fault, pb};
+use gfs_proto::{Error, Result, fault, net, pb};
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, mpsc};
 use tokio::task::JoinSet;
@@ -30,14 +29,16 @@ use tonic::transport::Channel;
 use self::link_slot::LinkSlot;
 use self::report_progress::{Batch, Position, ReportProgress, Turn};
 use self::thrift::Thrift;
+use super::credentials::{note_refused_certificate, take_access_update};
+use super::stamp_renewal::describe_directories;
 use crate::masters::crash_reporter::{CrashReporter, Farewell};
 use crate::masters::master_list::{KnownMasters, MasterList, SilenceMonitor, SilenceNotice};
 use crate::masters::registration::RegistrationStatus;
-use crate::replica::Denied;
-use crate::replica::{ANSWER_OVERDUE, ChangeNumber, HeartbeatAnswer};
+use crate::replica::{ANSWER_OVERDUE, ChangeNumber, Denied, HeartbeatAnswer};
 use crate::state::groups::{Groups, StoredVolume};
 use crate::state::inventory::ReplicaPage;
 use crate::state::server::Chunkserver;
+use crate::state::upkeep::{build_heartbeat, start_new_epoch_if_expired};
 
 /// How long an urgent heartbeat or report is delayed, so that one covers many events.
 const HURRY_PAUSE: Duration = Duration::from_millis(10);
@@ -299,7 +300,7 @@ impl MasterConnection {
             if !self.is_patient.load(Ordering::Relaxed) {
                 break;
             }
-            self.server.start_new_epoch_if_expired();
+            start_new_epoch_if_expired(&self.server);
             match &self.volume {
                 None => self.log_heartbeat_outcome(Err(late())),
                 Some(volume) => self.log_volume_heartbeat_outcome(volume, Err(late())),
@@ -362,7 +363,7 @@ impl MasterConnection {
         if let Err(error) = &outcome {
             tracing::debug!(master = self.address, %error, "heartbeat failed");
             if matches!(error, Error::NotLoggedIn { .. }) {
-                self.server.note_refused_certificate();
+                note_refused_certificate(&self.server);
             }
         }
         let outcome = outcome.map_err(|error| error.to_string());
@@ -406,7 +407,7 @@ impl MasterConnection {
             rack: self.info.rack.clone(),
             epoch: epoch.raw(),
             boot: self.info.boot.to_vec().into(),
-            directories: server.describe_directories(),
+            directories: describe_directories(server),
             release: self.info.release.clone(),
             earlier_reports: self.progress.lock().begin_registration(epoch),
         };
@@ -460,7 +461,7 @@ impl MasterConnection {
     async fn send_heartbeat(&self, sequence: u64) -> Result<()> {
         let server = &self.server;
         let now = server.now();
-        server.start_new_epoch_if_expired();
+        start_new_epoch_if_expired(server);
         let epoch = server.epoch();
         let reported = {
             let progress = self.progress.lock();
@@ -471,7 +472,7 @@ impl MasterConnection {
             }
             progress.reported()
         };
-        let mut request = server.build_heartbeat(epoch, sequence, reported)?;
+        let mut request = build_heartbeat(server, epoch, sequence, reported)?;
         self.thrift.lock().shorten(&mut request);
         // Guard from_receipt: the answer's permission to serve reads is timed from now, not from its arrival.
         let sent = SentHeartbeat { at: now, lock_marks_changed: request.lock_marks_changed };
@@ -533,7 +534,7 @@ impl MasterConnection {
             }
         } else {
             if let Some(update) = reply.access {
-                server.take_access_update(update, &reply.masters);
+                take_access_update(server, update, &reply.masters);
             }
             if reply.leader
                 && !reply.volumes.is_empty()

@@ -31,30 +31,28 @@ pub(crate) async fn run_stamp_renewal(server: Arc<Chunkserver>, task: Task) {
     }
 }
 
-impl Chunkserver {
-    pub(crate) fn describe_directories(&self) -> Vec<pb::DataDirectory> {
-        let directories = blocking(|| self.store.directories());
-        let bytes = |uuid: Uuid| uuid.bytes().to_vec().into();
-        let message = |directory: crate::store::Directory| pb::DataDirectory {
-            uuid: bytes(directory.uuid),
-            path: directory.path.to_string_lossy().into_owned(),
-            own_disk: directory.own_disk,
-            stamps: directory.stamps.into_iter().map(bytes).collect(),
-        };
-        directories.into_iter().map(message).collect()
-    }
+pub(crate) fn describe_directories(server: &Chunkserver) -> Vec<pb::DataDirectory> {
+    let directories = blocking(|| server.store.directories());
+    let bytes = |uuid: Uuid| uuid.bytes().to_vec().into();
+    let message = |directory: crate::store::Directory| pb::DataDirectory {
+        uuid: bytes(directory.uuid),
+        path: directory.path.to_string_lossy().into_owned(),
+        own_disk: directory.own_disk,
+        stamps: directory.stamps.into_iter().map(bytes).collect(),
+    };
+    directories.into_iter().map(message).collect()
+}
 
-    /// Reloads a replica that the store has marked as coming from an older copy of its directory. Stops its reads.
-    fn invalidate_outdated_replica(&self, handle: ChunkHandle) {
-        let Some(chunk) = self.find_chunk(handle) else { return };
-        chunk.with_state(|state| {
-            let Some(stored) = state.replica.as_ref().and_then(|_| self.store.state(handle).ok()) else {
-                return;
-            };
-            state.replica = Some(self.record_new_replica(handle, summary_of(&stored), CommitState::Unknown));
-            state.wake_waiters_and_drop_tickets();
-        });
-    }
+/// Reloads a replica that the store has marked as coming from an older copy of its directory. Stops its reads.
+fn invalidate_outdated_replica(server: &Chunkserver, handle: ChunkHandle) {
+    let Some(chunk) = server.find_chunk(handle) else { return };
+    chunk.with_state(|state| {
+        let Some(stored) = state.replica.as_ref().and_then(|_| server.store.state(handle).ok()) else {
+            return;
+        };
+        state.replica = Some(server.record_new_replica(handle, summary_of(&stored), CommitState::Unknown));
+        state.wake_waiters_and_drop_tickets();
+    });
 }
 
 impl Groups {
@@ -77,7 +75,9 @@ impl Groups {
             // Guard outdated_in_one_group: the directory has the missing stamp now, so the other groups' leaders may
             // never find it outdated.
             for handle in chunks {
-                self.owner_of(handle).into_iter().for_each(|owner| owner.invalidate_outdated_replica(handle));
+                self.owner_of(handle)
+                    .into_iter()
+                    .for_each(|owner| invalidate_outdated_replica(owner, handle));
             }
         }
         Ok(())

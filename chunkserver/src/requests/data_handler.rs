@@ -7,9 +7,12 @@ use gfs_proto::frame::Payload;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, RequestId, ServerId, Uuid};
 use gfs_proto::{Error, Result, pb};
 
+use super::{draft, prefetch, read, waiting_read, write};
 use crate::data::{
     ApplyRequest, DraftRequest, ExpectedShard, Handler, PushBuffer, ReadPlan, ReadRequest, WriteRequest,
 };
+use crate::monitor;
+use crate::requests::coded_read;
 use crate::state::groups::Groups;
 use crate::store::ReadFrom;
 
@@ -46,12 +49,14 @@ impl Handler for ReplicaHandler {
     async fn mutate(&self, request: WriteRequest, payload: Result<Payload>) -> Result<pb::WriteReplyMeta> {
         let server = self.0.for_frame(request.handle)?;
         server.shared.traffic.count_written(request.length.into());
-        server.run_with_request_metrics("write", server.mutate_chunk(request, payload)).await
+        monitor::run_with_request_metrics(server, "write", write::mutate_chunk(server, request, payload))
+            .await
     }
 
     async fn apply(&self, request: ApplyRequest, payload: Result<Payload>) -> Result<()> {
         let server = self.0.for_frame(request.handle)?;
-        server.run_with_request_metrics("apply", server.apply_ordered(request, payload)).await
+        monitor::run_with_request_metrics(server, "apply", write::apply_ordered(server, request, payload))
+            .await
     }
 
     async fn store_draft(&self, request: DraftRequest, payload: Payload) -> Result<()> {
@@ -59,12 +64,19 @@ impl Handler for ReplicaHandler {
         if !request.is_from_member {
             server.shared.traffic.count_written(payload.bytes.len() as u64);
         }
-        server.run_with_request_metrics("draft", server.store_and_replicate_draft(&request, &payload)).await
+        monitor::run_with_request_metrics(
+            server,
+            "draft",
+            draft::store_and_replicate_draft(server, &request, &payload),
+        )
+        .await
     }
 
     async fn read(&self, request: ReadRequest, buffer: &Arc<PushBuffer>) -> Result<Option<ReadPlan>> {
         let server = self.0.for_frame(request.handle)?;
-        let plan = server.run_with_request_metrics("read", server.read_chunk(&request, buffer)).await;
+        let plan =
+            monitor::run_with_request_metrics(server, "read", read::read_chunk(server, &request, buffer))
+                .await;
         if let Ok(Some(plan)) = &plan {
             let length = request.length.min(plan.committed_length.saturating_sub(request.offset));
             server.shared.traffic.count_read(length.into());
@@ -73,21 +85,21 @@ impl Handler for ReplicaHandler {
     }
 
     fn read_shard(&self, request: &ReadRequest, expected: &ExpectedShard) -> Result<Option<ReadPlan>> {
-        self.0.for_frame(request.handle)?.read_for_sibling(request, expected)
+        coded_read::read_for_sibling(self.0.for_frame(request.handle)?, request, expected)
     }
 
     async fn until_longer_than(&self, handle: ChunkHandle, length: u32) {
         if let Ok(server) = self.0.for_frame(handle) {
-            server.until_longer_than(handle, length).await;
+            waiting_read::until_longer_than(server, handle, length).await;
         }
     }
 
     async fn fetch(&self, request: ReadRequest) -> Result<ReadPlan> {
         let server = self.0.for_frame(request.handle)?;
         if request.version == ChunkVersion::NONE {
-            server.fetch_offered(&request)
+            prefetch::fetch_offered(server, &request)
         } else {
-            server.fetch_chunk(&request)
+            read::fetch_chunk(server, &request)
         }
     }
 
@@ -96,7 +108,7 @@ impl Handler for ReplicaHandler {
         handle: ChunkHandle,
         version: ChunkVersion,
     ) -> Result<pb::CommittedReplyMeta> {
-        self.0.for_frame(handle)?.committed_position(handle, version)
+        read::committed_position(self.0.for_frame(handle)?, handle, version)
     }
 
     async fn request_outcome(
@@ -105,7 +117,7 @@ impl Handler for ReplicaHandler {
         version: ChunkVersion,
         request: RequestId,
     ) -> Result<pb::OutcomeReplyMeta> {
-        self.0.for_frame(handle)?.request_outcome(handle, version, request).await
+        write::request_outcome(self.0.for_frame(handle)?, handle, version, request).await
     }
 
     fn check_disk_responds(&self, handle: ChunkHandle) -> Result<()> {

@@ -18,72 +18,71 @@ use crate::store::Ticket;
 /// life, and has to store the draft within this time.
 const MEMBER_TIMEOUT: Duration = SIGN_OF_LIFE_PERIOD.saturating_mul(3);
 
-impl Chunkserver {
-    /// Stores the content of a new chunk, and sends it to the other members. Returns when all have it on their disks.
-    /// After an error, the client must not send this draft again. Copies that were stored are garbage, since no
-    /// file refers to them.
-    pub(crate) async fn store_and_replicate_draft(
-        &self,
-        request: &DraftRequest,
-        payload: &Payload,
-    ) -> Result<()> {
-        fault::try_reach("draft::received").await?;
-        let began = self.now();
-        let others = request.others.iter().map(|member| self.forward_draft(request, member, payload));
-        let own = async {
-            let ticket = self.store_draft_locally(request.handle, payload)?;
-            // Guard draft_unsynced: wait until the content is on the disk. Otherwise a power cut could leave
-            // an empty chunk, which would be read as an empty file.
-            self.wait_as_disk_call(request.handle, ticket)
-                .await?
-                .map_err(|error| self.to_wire_error(&error))?;
-            Ok::<_, Error>(self.now().since(began))
-        };
-        // Send the content to the others before this server writes its own copy.
-        let (others, own) = join(join_all(others), own).await;
-        let own = own?;
-        // Guard draft_published_early: the client publishes the file after this success, so every member must
-        // have stored the content.
-        let mut took = others.into_iter().collect::<Result<Vec<_>>>()?;
-        took.push((self.own_id(), own));
-        self.paces.record_mutation(&took, self.now());
-        fault::try_reach("draft::before_ack").await
-    }
+/// Stores the content of a new chunk, and sends it to the other members. Returns when all have it on their disks.
+/// After an error, the client must not send this draft again. Copies that were stored are garbage, since no
+/// file refers to them.
+pub(crate) async fn store_and_replicate_draft(
+    server: &Chunkserver,
+    request: &DraftRequest,
+    payload: &Payload,
+) -> Result<()> {
+    fault::try_reach("draft::received").await?;
+    let began = server.now();
+    let others = request.others.iter().map(|member| forward_draft(server, request, member, payload));
+    let own = async {
+        let ticket = store_draft_locally(server, request.handle, payload)?;
+        // Guard draft_unsynced: wait until the content is on the disk. Otherwise a power cut could leave
+        // an empty chunk, which would be read as an empty file.
+        server
+            .wait_as_disk_call(request.handle, ticket)
+            .await?
+            .map_err(|error| server.to_wire_error(&error))?;
+        Ok::<_, Error>(server.now().since(began))
+    };
+    // Send the content to the others before this server writes its own copy.
+    let (others, own) = join(join_all(others), own).await;
+    let own = own?;
+    // Guard draft_published_early: the client publishes the file after this success, so every member must
+    // have stored the content.
+    let mut took = others.into_iter().collect::<Result<Vec<_>>>()?;
+    took.push((server.own_id(), own));
+    server.paces.record_mutation(&took, server.now());
+    fault::try_reach("draft::before_ack").await
+}
 
-    /// Sends a draft to another member. Never retries (guard *draft_repeated*): a delayed duplicate could recreate
-    /// the old content on a server that has lost this replica in the meantime. Returns how long the member took.
-    async fn forward_draft(
-        &self,
-        request: &DraftRequest,
-        member: &Peer,
-        payload: &Payload,
-    ) -> Result<(ServerId, Duration)> {
-        // Use a short timeout. The client keeps waiting as long as this server sends signs of life, so a silent
-        // member would otherwise delay it for long.
-        let timeout = MEMBER_TIMEOUT.min(request.timeout);
-        let began = self.now();
-        let sent = self.links.store_draft(member, &[], request.handle, payload, timeout).await;
-        let (handle, server) = (request.handle, member.server);
-        sent.map(|()| (server, self.now().since(began))).map_err(|error| {
-            tracing::debug!(%handle, %server, %error, "could not store a draft on another server");
-            Error::MemberFailed { handle, server }
-        })
-    }
+/// Sends a draft to another member. Never retries (guard *draft_repeated*): a delayed duplicate could recreate
+/// the old content on a server that has lost this replica in the meantime. Returns how long the member took.
+async fn forward_draft(
+    server: &Chunkserver,
+    request: &DraftRequest,
+    member: &Peer,
+    payload: &Payload,
+) -> Result<(ServerId, Duration)> {
+    // Use a short timeout. The client keeps waiting as long as this server sends signs of life, so a silent
+    // member would otherwise delay it for long.
+    let timeout = MEMBER_TIMEOUT.min(request.timeout);
+    let began = server.now();
+    let sent = server.links.store_draft(member, &[], request.handle, payload, timeout).await;
+    let handle = request.handle;
+    sent.map(|()| (member.server, server.now().since(began))).map_err(|error| {
+        tracing::debug!(%handle, server = %member.server, %error, "could not store a draft on another server");
+        Error::MemberFailed { handle, server: member.server }
+    })
+}
 
-    fn store_draft_locally(&self, handle: ChunkHandle, payload: &Payload) -> Result<Ticket> {
-        self.identity()?;
-        self.with_new_chunk(handle, |state| {
-            let stored = self.run_watching_for_disk_hang(handle, || {
-                self.store.create_with_content(handle, payload.bytes.clone())
-            });
-            let (stored, ticket) = stored.map_err(|error| self.to_wire_error(&error))?;
-            // The content can be marked as committed already: readers learn of the replica only when the masters
-            // have created its file, and by then all members have the content.
-            let replica = self.record_new_replica(handle, summary_of(&stored), CommitState::Committed);
-            state.replica.insert(replica).mark_as_draft();
-            Ok(ticket)
-        })
-    }
+fn store_draft_locally(server: &Chunkserver, handle: ChunkHandle, payload: &Payload) -> Result<Ticket> {
+    server.identity()?;
+    server.with_new_chunk(handle, |state| {
+        let stored = server.run_watching_for_disk_hang(handle, || {
+            server.store.create_with_content(handle, payload.bytes.clone())
+        });
+        let (stored, ticket) = stored.map_err(|error| server.to_wire_error(&error))?;
+        // The content can be marked as committed already: readers learn of the replica only when the masters
+        // have created its file, and by then all members have the content.
+        let replica = server.record_new_replica(handle, summary_of(&stored), CommitState::Committed);
+        state.replica.insert(replica).mark_as_draft();
+        Ok(ticket)
+    })
 }
 
 #[cfg(test)]
@@ -133,7 +132,7 @@ mod tests {
         let payload = Payload::new(0, Bytes::from_static(b"small"));
         let kept = tokio::time::timeout(
             Duration::from_secs(10),
-            server.store_and_replicate_draft(&request, &payload),
+            store_and_replicate_draft(&server, &request, &payload),
         );
         assert_eq!(kept.await.unwrap(), Err(failed));
     }

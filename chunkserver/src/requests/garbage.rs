@@ -17,102 +17,102 @@ use crate::store::{Deletions, piece_kind};
 /// How long the deletions on other disks wait for a slow disk before the order is answered. The leader waits longer.
 const SLOW_DISK_WAIT: Duration = Duration::from_secs(1);
 
-impl Chunkserver {
-    /// All disks work at the same time, so that one that hangs delays no other. The order fails only if it has deleted nothing.
-    pub(crate) async fn delete_replicas(
-        self: &Arc<Self>,
-        request: pb::DeleteReplicaRequest,
-    ) -> Result<pb::DeleteReplicaReply> {
-        let all = self.check_deletion_order(&request)?;
-        let mut by_disk: BTreeMap<usize, Vec<pb::GarbageReplica>> = BTreeMap::new();
-        let mut failure = None;
-        for garbage in &all {
-            let Some(disk) = self.store.disk_of(ChunkHandle::from_raw(garbage.handle)) else { continue };
-            // Each deletion that waits for a disk takes a thread.
-            if self.store.stuck_call(disk, SLOW_DISK_WAIT).is_some() {
-                failure = Some(Error::Busy { what: "a disk".to_owned() });
-            } else {
-                by_disk.entry(disk).or_default().push(*garbage);
-            }
+/// All disks work at the same time, so that one that hangs delays no other. The order fails only if it has deleted nothing.
+pub(crate) async fn delete_replicas(
+    server: &Arc<Chunkserver>,
+    request: pb::DeleteReplicaRequest,
+) -> Result<pb::DeleteReplicaReply> {
+    let all = check_deletion_order(server, &request)?;
+    let mut by_disk: BTreeMap<usize, Vec<pb::GarbageReplica>> = BTreeMap::new();
+    let mut failure = None;
+    for garbage in &all {
+        let Some(disk) = server.store.disk_of(ChunkHandle::from_raw(garbage.handle)) else { continue };
+        // Each deletion that waits for a disk takes a thread.
+        if server.store.stuck_call(disk, SLOW_DISK_WAIT).is_some() {
+            failure = Some(Error::Busy { what: "a disk".to_owned() });
+        } else {
+            by_disk.entry(disk).or_default().push(*garbage);
         }
-        let delete = |garbage: Vec<pb::GarbageReplica>| {
-            let server = self.clone();
-            async move { server.environment.workers.clone().run(move || server.delete_and_sync(&garbage)).await? }
-        };
-        let mut running: FuturesUnordered<_> = by_disk.into_values().map(delete).collect();
-        let mut deleted = BTreeSet::new();
-        let slow = tokio::time::sleep(SLOW_DISK_WAIT);
-        tokio::pin!(slow);
-        loop {
-            tokio::select! { biased;
-            done = running.next() => match done { Some(Ok(handles)) => deleted.extend(handles), Some(Err(error)) => failure = Some(error), None => break },
-            () = &mut slow, if !deleted.is_empty() => break, }
-        }
-        if let Some(error) = failure.filter(|_| deleted.is_empty()) {
-            return Err(error);
-        }
-        let mut outcomes = all.iter().map(|garbage| deleted.remove(&garbage.handle));
-        Ok(pb::DeleteReplicaReply {
-            deleted: outcomes.next().unwrap_or_default(),
-            more_deleted: outcomes.collect(),
-        })
     }
-
-    /// Returns the replicas that the order names.
-    fn check_deletion_order(&self, request: &pb::DeleteReplicaRequest) -> Result<Vec<pb::GarbageReplica>> {
-        self.check_order_and_note_term(request.head.clone())?;
-        if request.more.len() >= DELETIONS_MAX {
-            return Err(Error::bad_argument(format!("one request deletes at most {DELETIONS_MAX} replicas")));
-        }
-        // Guard order_of_other_group: only the first handle has chosen this group.
-        request.more.iter().try_for_each(|garbage| self.check_owns(ChunkHandle::from_raw(garbage.handle)))?;
-        let first = pb::GarbageReplica { handle: request.handle, version_max: request.version_max };
-        Ok(std::iter::once(first).chain(request.more.iter().copied()).collect())
+    let delete = |garbage: Vec<pb::GarbageReplica>| {
+        let server = server.clone();
+        async move { server.environment.workers.clone().run(move || delete_and_sync(&server, &garbage)).await? }
+    };
+    let mut running: FuturesUnordered<_> = by_disk.into_values().map(delete).collect();
+    let mut deleted = BTreeSet::new();
+    let slow = tokio::time::sleep(SLOW_DISK_WAIT);
+    tokio::pin!(slow);
+    loop {
+        tokio::select! { biased;
+        done = running.next() => match done { Some(Ok(handles)) => deleted.extend(handles), Some(Err(error)) => failure = Some(error), None => break },
+        () = &mut slow, if !deleted.is_empty() => break, }
     }
-
-    /// Deletes replicas, except those of which this server has stored a newer version in the meantime, and returns their handles.
-    /// Waits for the disk. Fails only if it has deleted nothing.
-    pub(crate) fn delete_and_sync(&self, all: &[pb::GarbageReplica]) -> Result<Vec<u64>> {
-        let mut deletions = self.store.begin_deletions();
-        let (mut deleted, mut failure) = (Vec::new(), None);
-        for garbage in all {
-            match self.delete_without_sync(&mut deletions, garbage) {
-                Ok(true) => deleted.push(garbage.handle),
-                Ok(false) => {}
-                Err(error) => failure = Some(error),
-            }
-        }
-        deletions.sync_and_free().map_err(|error| self.to_wire_error(&error))?;
-        self.reports.count_deleted(deleted.len());
-        failure.filter(|_| deleted.is_empty()).map_or(Ok(deleted), Err)
+    if let Some(error) = failure.filter(|_| deleted.is_empty()) {
+        return Err(error);
     }
+    let mut outcomes = all.iter().map(|garbage| deleted.remove(&garbage.handle));
+    Ok(pb::DeleteReplicaReply {
+        deleted: outcomes.next().unwrap_or_default(),
+        more_deleted: outcomes.collect(),
+    })
+}
 
-    /// A crash before the sync may bring the replica back. The server then reports it, and it is garbage again.
-    fn delete_without_sync(
-        &self,
-        deletions: &mut Deletions<'_>,
-        garbage: &pb::GarbageReplica,
-    ) -> Result<bool> {
-        let handle = ChunkHandle::from_raw(garbage.handle);
-        let version_max = ChunkVersion::from_raw(garbage.version_max);
-        if self.find_chunk(handle).is_none() {
+/// Returns the replicas that the order names.
+fn check_deletion_order(
+    server: &Chunkserver,
+    request: &pb::DeleteReplicaRequest,
+) -> Result<Vec<pb::GarbageReplica>> {
+    server.check_order_and_note_term(request.head.clone())?;
+    if request.more.len() >= DELETIONS_MAX {
+        return Err(Error::bad_argument(format!("one request deletes at most {DELETIONS_MAX} replicas")));
+    }
+    // Guard order_of_other_group: only the first handle has chosen this group.
+    request.more.iter().try_for_each(|garbage| server.check_owns(ChunkHandle::from_raw(garbage.handle)))?;
+    let first = pb::GarbageReplica { handle: request.handle, version_max: request.version_max };
+    Ok(std::iter::once(first).chain(request.more.iter().copied()).collect())
+}
+
+/// Deletes replicas, except those of which this server has stored a newer version in the meantime, and returns their handles.
+/// Waits for the disk. Fails only if it has deleted nothing.
+pub(crate) fn delete_and_sync(server: &Chunkserver, all: &[pb::GarbageReplica]) -> Result<Vec<u64>> {
+    let mut deletions = server.store.begin_deletions();
+    let (mut deleted, mut failure) = (Vec::new(), None);
+    for garbage in all {
+        match delete_without_sync(server, &mut deletions, garbage) {
+            Ok(true) => deleted.push(garbage.handle),
+            Ok(false) => {}
+            Err(error) => failure = Some(error),
+        }
+    }
+    deletions.sync_and_free().map_err(|error| server.to_wire_error(&error))?;
+    server.reports.count_deleted(deleted.len());
+    failure.filter(|_| deleted.is_empty()).map_or(Ok(deleted), Err)
+}
+
+/// A crash before the sync may bring the replica back. The server then reports it, and it is garbage again.
+fn delete_without_sync(
+    server: &Chunkserver,
+    deletions: &mut Deletions<'_>,
+    garbage: &pb::GarbageReplica,
+) -> Result<bool> {
+    let handle = ChunkHandle::from_raw(garbage.handle);
+    let version_max = ChunkVersion::from_raw(garbage.version_max);
+    if server.find_chunk(handle).is_none() {
+        return Ok(false);
+    }
+    server.with_chunk_or_create(handle, |state| {
+        if state.replica.is_none() {
             return Ok(false);
         }
-        self.with_chunk_or_create(handle, |state| {
-            if state.replica.is_none() {
-                return Ok(false);
-            }
-            let deleted =
-                deletions.delete(handle, version_max).map_err(|error| self.to_wire_error(&error))?;
-            if deleted {
-                state.mark_removed();
-                self.record_change(handle, Change::Removed);
-                self.reports.forget_failure(handle);
-                tracing::debug!(%handle, %version_max, "{} deleted", piece_kind(handle));
-            }
-            Ok(deleted)
-        })
-    }
+        let deleted = deletions.delete(handle, version_max).map_err(|error| server.to_wire_error(&error))?;
+        if deleted {
+            state.mark_removed();
+            server.record_change(handle, Change::Removed);
+            server.reports.forget_failure(handle);
+            tracing::debug!(%handle, %version_max, "{} deleted", piece_kind(handle));
+        }
+        Ok(deleted)
+    })
 }
 
 #[cfg(test)]
@@ -140,7 +140,7 @@ mod tests {
         let newer = ChunkHandle::from_raw(7);
         server.store.store_version(newer, ChunkVersion::from_raw(2), Membership::Base).unwrap();
         let before = files.sync_count();
-        let reply = server.delete_replicas(order(1..=51)).await.unwrap();
+        let reply = delete_replicas(&server, order(1..=51)).await.unwrap();
         assert_eq!(files.sync_count() - before, 1);
         let expected: Vec<bool> = (2..=51).map(|handle| handle != 7 && handle != 51).collect();
         assert_eq!(reply, pb::DeleteReplicaReply { deleted: true, more_deleted: expected });
@@ -159,18 +159,18 @@ mod tests {
         let hanging = server.store.disk_of(ChunkHandle::from_raw(1)).unwrap();
         server.store.set_hanging(hanging, true);
         lead(&server, 3);
-        let reply = server.delete_replicas(order([1, 3].into_iter())).await.unwrap();
+        let reply = delete_replicas(&server, order([1, 3].into_iter())).await.unwrap();
         assert_eq!((reply.deleted, reply.more_deleted), (false, vec![true]));
-        assert!(server.delete_replicas(order(1..=1)).await.is_err());
+        assert!(delete_replicas(&server, order(1..=1)).await.is_err());
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn order_with_too_many_replicas_deletes_none() {
         let (_files, server) = server_on(&["/a"]);
         lead(&server, 1);
-        let refused = server.delete_replicas(order((1..).take(DELETIONS_MAX + 1))).await;
+        let refused = delete_replicas(&server, order((1..).take(DELETIONS_MAX + 1))).await;
         assert!(matches!(refused, Err(Error::BadArgument { .. })));
-        assert!(server.delete_replicas(order((1..).take(DELETIONS_MAX))).await.unwrap().deleted);
+        assert!(delete_replicas(&server, order((1..).take(DELETIONS_MAX))).await.unwrap().deleted);
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -182,7 +182,7 @@ mod tests {
         lead(&server, 2);
         server.store.set_hanging(first, false);
         let _hang = files.block_operation(gfs_memory_files::FileOperation::Sync, ["/a", "/b"][first]);
-        let reply = server.delete_replicas(order(1..=2)).await.unwrap();
+        let reply = delete_replicas(&server, order(1..=2)).await.unwrap();
         assert_eq!((reply.deleted, reply.more_deleted), (false, vec![true]));
     }
 }

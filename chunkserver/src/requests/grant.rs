@@ -12,6 +12,7 @@ use crate::requests::trace;
 use crate::state::change_journal::Change;
 use crate::state::chunk::{State, summary_of};
 use crate::state::server::Chunkserver;
+use crate::state::upkeep::schedule_commit_mark;
 use crate::store::{
     CopyOptions, Durability, FIRST_RESERVED_CLIENT, Lineage, Membership, Mutation, Requests, Ticket,
     VersionedChunk,
@@ -23,273 +24,267 @@ pub(crate) struct MadeCopy {
     pub(crate) appending: Option<Ticket>,
 }
 
-impl Chunkserver {
-    /// Grant step 2: stores the version durably. The server loses any role that it had at an older version.
-    pub(crate) fn store_version(&self, request: pb::StoreVersionRequest) -> Result<pb::StoreVersionReply> {
-        let us = self.check_order_and_note_term(request.head.clone())?;
-        let handle = parse_chunk_handle(request.handle)?;
-        let grant = parse_grant(&request)?;
-        let uuids: Option<Vec<Uuid>> =
-            request.member_uuids.iter().map(|uuid| Uuid::from_slice(uuid)).collect();
-        let uuids = uuids.ok_or_else(|| Error::bad_argument("a chunkserver's uuid must have 16 bytes"))?;
-        let version = grant.version;
-        let (file, index) = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
-        let lineage = (request.file != 0).then_some(Lineage { file, index, supersedes_below: handle });
-        let held = self.with_chunk_or_create(handle, |state| {
-            let held = state.replica.as_ref().map(Replica::summary);
-            // Guard named_unchecked: the decoded replica may be gone, and an older one may have come back with its disk.
-            if grant.base.contains(&us) && held.is_some_and(|held| held.adopted.raw() < request.adopted_min) {
-                return Err(Error::NoSuchChunk { handle });
-            }
-            let here = held.map(|held| held.version);
-            let participation = Replica::decide_participation(us, handle, here, &grant)?;
-            let stored = match participation {
-                Participation::AlreadyStored => {
-                    // Guard version_not_durable: this syncs the log, for which a bulk grant may still be waiting.
-                    let synced = self.store.store_version(handle, version, Membership::Base);
-                    synced.map_err(|error| self.to_wire_error(&error))?;
-                    let replica = state.replica(handle)?;
-                    replica.refuse_earlier_readers_unless_kept(&grant);
-                    return Ok(replica.summary());
-                }
-                Participation::Fresh => self.store.create_with_lineage(handle, version, lineage),
-                Participation::Base => self.store.store_version(handle, version, Membership::Base),
-                Participation::Joiner => self.store.store_version(handle, version, Membership::Joiner),
-            };
-            let stored = summary_of(&stored.map_err(|error| self.to_wire_error(&error))?);
-            if state.replica.is_none() {
-                state.replica = Some(self.record_new_replica(handle, stored, CommitState::Unknown));
-            }
-            trace::log_version_stored(
-                handle,
-                version,
-                grant.members.iter().map(|member| member.server.raw()),
-            );
-            state.replica(handle)?.on_version_stored(grant, participation, stored, self.now());
-            state.wake_waiters_and_drop_tickets();
-            self.record_change(handle, Change::Changed);
-            Ok(stored)
-        })?;
-        let partial = held.partial;
-        if let Some(chunk) = self.find_chunk(handle) {
-            chunk.record_members(version, uuids);
+/// Grant step 2: stores the version durably. The server loses any role that it had at an older version.
+pub(crate) fn store_version(
+    server: &Chunkserver,
+    request: pb::StoreVersionRequest,
+) -> Result<pb::StoreVersionReply> {
+    let us = server.check_order_and_note_term(request.head.clone())?;
+    let handle = parse_chunk_handle(request.handle)?;
+    let grant = parse_grant(&request)?;
+    let uuids: Option<Vec<Uuid>> = request.member_uuids.iter().map(|uuid| Uuid::from_slice(uuid)).collect();
+    let uuids = uuids.ok_or_else(|| Error::bad_argument("a chunkserver's uuid must have 16 bytes"))?;
+    let version = grant.version;
+    let (file, index) = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
+    let lineage = (request.file != 0).then_some(Lineage { file, index, supersedes_below: handle });
+    let held = server.with_chunk_or_create(handle, |state| {
+        let held = state.replica.as_ref().map(Replica::summary);
+        // Guard named_unchecked: the decoded replica may be gone, and an older one may have come back with its disk.
+        if grant.base.contains(&us) && held.is_some_and(|held| held.adopted.raw() < request.adopted_min) {
+            return Err(Error::NoSuchChunk { handle });
         }
-        self.exclude_older_pieces(handle, version);
-        self.reports.forget_failure_if(handle, |failure| failure.version < version);
-        fault::at("replica::version_stored");
-        tracing::debug!(%handle, %version, partial, "version stored");
-        let epoch = self.epoch().raw();
-        let only_damaged = !partial && !self.store.condition(handle).bad.corrupt.is_empty();
-        Ok(pb::StoreVersionReply {
-            version: version.raw(),
-            partial: partial || only_damaged,
-            epoch,
-            restored: held.restored,
-            only_damaged,
-            adopted: held.adopted.raw(),
-            serial: held.end.serial.raw(),
-            doubted_length: self.store.may_lack_last_mutations(handle).then_some(held.end.length),
-        })
+        let here = held.map(|held| held.version);
+        let participation = Replica::decide_participation(us, handle, here, &grant)?;
+        let stored = match participation {
+            Participation::AlreadyStored => {
+                // Guard version_not_durable: this syncs the log, for which a bulk grant may still be waiting.
+                let synced = server.store.store_version(handle, version, Membership::Base);
+                synced.map_err(|error| server.to_wire_error(&error))?;
+                let replica = state.replica(handle)?;
+                replica.refuse_earlier_readers_unless_kept(&grant);
+                return Ok(replica.summary());
+            }
+            Participation::Fresh => server.store.create_with_lineage(handle, version, lineage),
+            Participation::Base => server.store.store_version(handle, version, Membership::Base),
+            Participation::Joiner => server.store.store_version(handle, version, Membership::Joiner),
+        };
+        let stored = summary_of(&stored.map_err(|error| server.to_wire_error(&error))?);
+        if state.replica.is_none() {
+            state.replica = Some(server.record_new_replica(handle, stored, CommitState::Unknown));
+        }
+        trace::log_version_stored(handle, version, grant.members.iter().map(|member| member.server.raw()));
+        state.replica(handle)?.on_version_stored(grant, participation, stored, server.now());
+        state.wake_waiters_and_drop_tickets();
+        server.record_change(handle, Change::Changed);
+        Ok(stored)
+    })?;
+    let partial = held.partial;
+    if let Some(chunk) = server.find_chunk(handle) {
+        chunk.record_members(version, uuids);
     }
+    server.exclude_older_pieces(handle, version);
+    server.reports.forget_failure_if(handle, |failure| failure.version < version);
+    fault::at("replica::version_stored");
+    tracing::debug!(%handle, %version, partial, "version stored");
+    let epoch = server.epoch().raw();
+    let only_damaged = !partial && !server.store.condition(handle).bad.corrupt.is_empty();
+    Ok(pb::StoreVersionReply {
+        version: version.raw(),
+        partial: partial || only_damaged,
+        epoch,
+        restored: held.restored,
+        only_damaged,
+        adopted: held.adopted.raw(),
+        serial: held.end.serial.raw(),
+        doubted_length: server.store.may_lack_last_mutations(handle).then_some(held.end.length),
+    })
+}
 
-    /// Grant step 6, after the confirm is committed: makes this server the active primary. The leader also
-    /// sends this order to check that a primary is still active. If a member has failed, the error names that
-    /// member, which may be this server.
-    pub(crate) fn activate(&self, request: &pb::ActivateRequest) -> Result<()> {
-        self.check_order_and_note_term(request.head.clone())?;
-        let handle = ChunkHandle::from_raw(request.handle);
-        let version = ChunkVersion::from_raw(request.version);
-        let chunk = self.chunk_for_request(handle)?;
-        fault::at("replica::before_activate");
-        let has_writer = chunk.with_state_inline(|state| {
-            let replica = state.replica(handle)?;
-            let is_new = replica.primary().is_none();
-            replica.activate(version)?;
-            if request.ends_appends {
-                replica.end_appends(version);
-            }
-            if is_new {
-                trace::log_became_primary(handle, version);
-            }
-            Ok::<_, Error>(replica.grant().is_some_and(|grant| grant.writer))
-        })?;
-        self.schedule_commit_mark(handle);
-        self.leader.note_activation(has_writer);
-        tracing::debug!(%handle, %version, "became the primary");
+/// Grant step 6, after the confirm is committed: makes this server the active primary. The leader also
+/// sends this order to check that a primary is still active. If a member has failed, the error names that
+/// member, which may be this server.
+pub(crate) fn activate(server: &Chunkserver, request: &pb::ActivateRequest) -> Result<()> {
+    server.check_order_and_note_term(request.head.clone())?;
+    let handle = ChunkHandle::from_raw(request.handle);
+    let version = ChunkVersion::from_raw(request.version);
+    let chunk = server.chunk_for_request(handle)?;
+    fault::at("replica::before_activate");
+    let has_writer = chunk.with_state_inline(|state| {
+        let replica = state.replica(handle)?;
+        let is_new = replica.primary().is_none();
+        replica.activate(version)?;
+        if request.ends_appends {
+            replica.end_appends(version);
+        }
+        if is_new {
+            trace::log_became_primary(handle, version);
+        }
+        Ok::<_, Error>(replica.grant().is_some_and(|grant| grant.writer))
+    })?;
+    schedule_commit_mark(server, handle);
+    server.leader.note_activation(has_writer);
+    tracing::debug!(%handle, %version, "became the primary");
+    Ok(())
+}
+
+/// Excludes this server from a chunk, because a pending grant leaves it out. The server stops serving the
+/// chunk until a later grant has it as a member.
+pub(crate) fn exclude(server: &Chunkserver, request: &pb::ExcludeRequest) -> Result<pb::ExcludeReply> {
+    server.check_order_and_note_term(request.head.clone())?;
+    let handle = ChunkHandle::from_raw(request.handle);
+    let version = ChunkVersion::from_raw(request.version);
+    server.exclude_pieces(handle, version)?;
+    fault::at("replica::excluded");
+    let epoch = server.epoch().raw();
+    Ok(pb::ExcludeReply { epoch })
+}
+
+/// Copies a replica locally, for a file that is about to be written (GFS §3.4) or that is truncated. The
+/// copy serves no reads before a heartbeat answer validates it. Waits for the disk, but never locks a
+/// chunk for the whole copy.
+pub(crate) fn copy_replica(
+    server: &Chunkserver,
+    request: &pb::CopyReplicaRequest,
+    pushed: &PushBuffer,
+) -> Result<MadeCopy> {
+    server.check_order_and_note_term(request.head.clone())?;
+    let source = VersionedChunk {
+        handle: parse_chunk_handle(request.handle)?,
+        version: ChunkVersion::from_raw(request.version),
+    };
+    let (VersionedChunk { handle: copy, version }, options) = parse_copy(server, source.handle, request)?;
+    let appended =
+        request.appended.as_ref().map(|meta| append_for_copy(server, request, meta, pushed)).transpose()?;
+    // An earlier copy is loaded first, and stays loaded meanwhile.
+    let earlier = server.find_chunk(copy);
+    let _only_one = server.copying.begin(copy)?;
+    if let Some(chunk) = &earlier {
+        chunk.with_state_inline(|state| check_copy_target(state, copy, version))?;
+    }
+    if request.allows_links && server.group.is_root() {
+        server.store.allow_links();
+    }
+    let made = server.store.copy(source, VersionedChunk { handle: copy, version }, options);
+    let mut appending = None;
+    let made = made.and_then(|made| match &appended {
+        Some(mutation) if made.serial < mutation.serial => {
+            appending = Some(server.store.apply(copy, mutation)?);
+            server.store.state(copy)
+        }
+        Some(_) | None => Ok(made),
+    });
+    let made = made.inspect_err(|_| delete_failed_copy(server, copy, version));
+    let made = summary_of(&made.map_err(|error| server.to_wire_error(&error))?);
+    server.with_chunk_or_create(copy, |state| {
+        // A grant may have changed the new replica since it was copied. `made` is then outdated and must not
+        // be used.
+        check_copy_target(state, copy, version)?;
+        if state.replica.as_ref().is_none_or(|replica| replica.summary().partial) {
+            state.replica = Some(server.record_new_replica(copy, made, CommitState::Unknown));
+        }
+        state.wake_waiters_and_drop_tickets();
         Ok(())
-    }
+    })?;
+    tracing::debug!(handle = %source.handle, %copy, length = made.end.length, "replica copied");
+    Ok(MadeCopy { length: made.end.length, appending })
+}
 
-    /// Excludes this server from a chunk, because a pending grant leaves it out. The server stops serving the
-    /// chunk until a later grant has it as a member.
-    pub(crate) fn exclude(&self, request: &pb::ExcludeRequest) -> Result<pb::ExcludeReply> {
-        self.check_order_and_note_term(request.head.clone())?;
-        let handle = ChunkHandle::from_raw(request.handle);
-        let version = ChunkVersion::from_raw(request.version);
-        self.exclude_pieces(handle, version)?;
-        fault::at("replica::excluded");
-        let epoch = self.epoch().raw();
-        Ok(pb::ExcludeReply { epoch })
+/// The first mutation of a copy: the bytes that a client has pushed for the original.
+fn append_for_copy(
+    server: &Chunkserver,
+    order: &pb::CopyReplicaRequest,
+    meta: &pb::WriteMeta,
+    pushed: &PushBuffer,
+) -> Result<Mutation> {
+    let handle = ChunkHandle::from_raw(order.handle);
+    let request = meta.request.map(RequestId::from).filter(|id| id.client < FIRST_RESERVED_CLIENT);
+    let (Some(request), Some(data)) = (request, DataId::from_slice(&meta.data_id)) else {
+        return Err(Error::bad_argument("an append request lacks its own id or the id of its data"));
+    };
+    let data = pushed.take(handle, data)?.bytes;
+    let offset = server.store.state(handle).map_err(|error| server.to_wire_error(&error))?.length;
+    if order.length != Some(offset) || data.len() != meta.length as usize {
+        return Err(Error::Changed { what: handle.to_string() });
     }
+    Ok(Mutation {
+        version: ChunkVersion::from_raw(order.copy_version),
+        serial: Serial::default().next(),
+        kind: pb::MutationKind::Append,
+        offset,
+        data,
+        block_crcs: Vec::new(),
+        request: Some(request),
+        first_unacked: 0,
+        durability: Durability::Synced,
+    })
+}
 
-    /// Copies a replica locally, for a file that is about to be written (GFS §3.4) or that is truncated. The
-    /// copy serves no reads before a heartbeat answer validates it. Waits for the disk, but never locks a
-    /// chunk for the whole copy.
-    pub(crate) fn copy_replica(
-        &self,
-        request: &pb::CopyReplicaRequest,
-        pushed: &PushBuffer,
-    ) -> Result<MadeCopy> {
-        self.check_order_and_note_term(request.head.clone())?;
-        let source = VersionedChunk {
-            handle: parse_chunk_handle(request.handle)?,
-            version: ChunkVersion::from_raw(request.version),
-        };
-        let (VersionedChunk { handle: copy, version }, options) = self.parse_copy(source.handle, request)?;
-        let appended =
-            request.appended.as_ref().map(|meta| self.append_for_copy(request, meta, pushed)).transpose()?;
-        // An earlier copy is loaded first, and stays loaded meanwhile.
-        let earlier = self.find_chunk(copy);
-        let _only_one = self.copying.begin(copy)?;
-        if let Some(chunk) = &earlier {
-            chunk.with_state_inline(|state| check_copy_target(state, copy, version))?;
-        }
-        if request.allows_links && self.group.is_root() {
-            self.store.allow_links();
-        }
-        let made = self.store.copy(source, VersionedChunk { handle: copy, version }, options);
-        let mut appending = None;
-        let made = made.and_then(|made| match &appended {
-            Some(mutation) if made.serial < mutation.serial => {
-                appending = Some(self.store.apply(copy, mutation)?);
-                self.store.state(copy)
-            }
-            Some(_) | None => Ok(made),
-        });
-        let made = made.inspect_err(|_| self.delete_failed_copy(copy, version));
-        let made = summary_of(&made.map_err(|error| self.to_wire_error(&error))?);
-        self.with_chunk_or_create(copy, |state| {
-            // A grant may have changed the new replica since it was copied. `made` is then outdated and must not
-            // be used.
-            check_copy_target(state, copy, version)?;
-            if state.replica.as_ref().is_none_or(|replica| replica.summary().partial) {
-                state.replica = Some(self.record_new_replica(copy, made, CommitState::Unknown));
-            }
-            state.wake_waiters_and_drop_tickets();
-            Ok(())
-        })?;
-        tracing::debug!(handle = %source.handle, %copy, length = made.end.length, "replica copied");
-        Ok(MadeCopy { length: made.end.length, appending })
+/// The copy that an order asks for.
+pub(super) fn parse_copy(
+    server: &Chunkserver,
+    original: ChunkHandle,
+    request: &pb::CopyReplicaRequest,
+) -> Result<(VersionedChunk, CopyOptions)> {
+    let handle = parse_chunk_handle(request.copy)?;
+    let version = parse_version(request.copy_version)?;
+    // Refuse a copy onto itself: the store first deletes any replica with the copy's handle, here the source.
+    if handle == original {
+        return Err(Error::bad_argument(format!("{handle} can't be copied to itself")));
     }
+    // Guard order_of_other_group: for the same reason, the copy must not have another group's handle.
+    server.check_owns(handle)?;
+    let place = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
+    let options = CopyOptions { length: request.length, place: Some(place).filter(|_| request.file != 0) };
+    Ok((VersionedChunk { handle, version }, options))
+}
 
-    /// The first mutation of a copy: the bytes that a client has pushed for the original.
-    fn append_for_copy(
-        &self,
-        order: &pb::CopyReplicaRequest,
-        meta: &pb::WriteMeta,
-        pushed: &PushBuffer,
-    ) -> Result<Mutation> {
-        let handle = ChunkHandle::from_raw(order.handle);
-        let request = meta.request.map(RequestId::from).filter(|id| id.client < FIRST_RESERVED_CLIENT);
-        let (Some(request), Some(data)) = (request, DataId::from_slice(&meta.data_id)) else {
-            return Err(Error::bad_argument("an append request lacks its own id or the id of its data"));
-        };
-        let data = pushed.take(handle, data)?.bytes;
-        let offset = self.store.state(handle).map_err(|error| self.to_wire_error(&error))?.length;
-        if order.length != Some(offset) || data.len() != meta.length as usize {
-            return Err(Error::Changed { what: handle.to_string() });
+/// Deletes the partial replica that a failed copy has left. Nothing else needs it, because the copy's handle
+/// is never used again (trap T16).
+fn delete_failed_copy(server: &Chunkserver, copy: ChunkHandle, version: ChunkVersion) {
+    let removed = server.with_chunk_or_create(copy, |state| {
+        let part = server.store.state(copy).map_err(|error| server.to_wire_error(&error))?;
+        if part.version != version || !part.partial {
+            return Ok(());
         }
-        Ok(Mutation {
-            version: ChunkVersion::from_raw(order.copy_version),
-            serial: Serial::default().next(),
-            kind: pb::MutationKind::Append,
-            offset,
-            data,
-            block_crcs: Vec::new(),
-            request: Some(request),
-            first_unacked: 0,
-            durability: Durability::Synced,
+        server.store.delete(copy, version).map_err(|error| server.to_wire_error(&error))?;
+        state.mark_removed();
+        server.record_change(copy, Change::Removed);
+        Ok(())
+    });
+    if let Err(error) = removed {
+        tracing::debug!(%copy, %error, "could not remove the rest of a failed copy");
+    }
+}
+
+pub(crate) fn inspect_replica(
+    server: &Chunkserver,
+    request: &pb::InspectReplicaRequest,
+) -> Result<pb::InspectReplicaReply> {
+    server.check_order_and_note_term(request.head.clone())?;
+    let handle = ChunkHandle::from_raw(request.handle);
+    let chunk = match server.chunk_for_request(handle) {
+        Err(Error::NoSuchChunk { .. }) => return Ok(pb::InspectReplicaReply::default()),
+        chunk => chunk?,
+    };
+    let content = request.place.then(|| server.store.content(handle).ok()).flatten();
+    let bad = server.store.condition(handle).bad;
+    let inspected = chunk.with_state(|state| {
+        let replica = state.replica.as_ref()?;
+        let held = replica.summary();
+        let committed = replica.progress().committed_position();
+        Some(pb::InspectReplicaReply {
+            present: true,
+            version: held.version.raw(),
+            adopted: held.adopted.raw(),
+            length: held.end.length,
+            serial: held.end.serial.raw(),
+            sealed: held.end.sealed,
+            partial: held.partial,
+            corrupt: !bad.corrupt.is_empty(),
+            corrupt_blocks: bad.corrupt.count(),
+            unreadable_blocks: bad.unreadable.count(),
+            has_open_mutations: held.end.serial > Serial::default() && !replica.progress().is_all_committed(),
+            may_have_overwrites: held.end.serial > Serial::default()
+                && replica.primary().is_none_or(|primary| primary.has_overwritten()),
+            committed_length: committed.map(|committed| committed.length),
+            committed_serial: committed
+                .filter(|_| replica.knows_commit())
+                .map(|committed| committed.serial.raw()),
+            ..Default::default()
         })
-    }
-
-    /// The copy that an order asks for.
-    pub(super) fn parse_copy(
-        &self,
-        original: ChunkHandle,
-        request: &pb::CopyReplicaRequest,
-    ) -> Result<(VersionedChunk, CopyOptions)> {
-        let handle = parse_chunk_handle(request.copy)?;
-        let version = parse_version(request.copy_version)?;
-        // Refuse a copy onto itself: the store first deletes any replica with the copy's handle, here the source.
-        if handle == original {
-            return Err(Error::bad_argument(format!("{handle} can't be copied to itself")));
-        }
-        // Guard order_of_other_group: for the same reason, the copy must not have another group's handle.
-        self.check_owns(handle)?;
-        let place = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
-        let options =
-            CopyOptions { length: request.length, place: Some(place).filter(|_| request.file != 0) };
-        Ok((VersionedChunk { handle, version }, options))
-    }
-
-    /// Deletes the partial replica that a failed copy has left. Nothing else needs it, because the copy's handle
-    /// is never used again (trap T16).
-    fn delete_failed_copy(&self, copy: ChunkHandle, version: ChunkVersion) {
-        let removed = self.with_chunk_or_create(copy, |state| {
-            let part = self.store.state(copy).map_err(|error| self.to_wire_error(&error))?;
-            if part.version != version || !part.partial {
-                return Ok(());
-            }
-            self.store.delete(copy, version).map_err(|error| self.to_wire_error(&error))?;
-            state.mark_removed();
-            self.record_change(copy, Change::Removed);
-            Ok(())
-        });
-        if let Err(error) = removed {
-            tracing::debug!(%copy, %error, "could not remove the rest of a failed copy");
-        }
-    }
-
-    pub(crate) fn inspect_replica(
-        &self,
-        request: &pb::InspectReplicaRequest,
-    ) -> Result<pb::InspectReplicaReply> {
-        self.check_order_and_note_term(request.head.clone())?;
-        let handle = ChunkHandle::from_raw(request.handle);
-        let chunk = match self.chunk_for_request(handle) {
-            Err(Error::NoSuchChunk { .. }) => return Ok(pb::InspectReplicaReply::default()),
-            chunk => chunk?,
-        };
-        let content = request.place.then(|| self.store.content(handle).ok()).flatten();
-        let bad = self.store.condition(handle).bad;
-        let inspected = chunk.with_state(|state| {
-            let replica = state.replica.as_ref()?;
-            let held = replica.summary();
-            let committed = replica.progress().committed_position();
-            Some(pb::InspectReplicaReply {
-                present: true,
-                version: held.version.raw(),
-                adopted: held.adopted.raw(),
-                length: held.end.length,
-                serial: held.end.serial.raw(),
-                sealed: held.end.sealed,
-                partial: held.partial,
-                corrupt: !bad.corrupt.is_empty(),
-                corrupt_blocks: bad.corrupt.count(),
-                unreadable_blocks: bad.unreadable.count(),
-                has_open_mutations: held.end.serial > Serial::default()
-                    && !replica.progress().is_all_committed(),
-                may_have_overwrites: held.end.serial > Serial::default()
-                    && replica.primary().is_none_or(|primary| primary.has_overwritten()),
-                committed_length: committed.map(|committed| committed.length),
-                committed_serial: committed
-                    .filter(|_| replica.knows_commit())
-                    .map(|committed| committed.serial.raw()),
-                ..Default::default()
-            })
-        });
-        let requests = content.map(|content| content.requests).unwrap_or_default();
-        Ok(inspected.map(|reply| with_place(reply, &requests)).unwrap_or_default())
-    }
+    });
+    let requests = content.map(|content| content.requests).unwrap_or_default();
+    Ok(inspected.map(|reply| with_place(reply, &requests)).unwrap_or_default())
 }
 
 /// Adds the place for which a chunk was made or copied, which is kept among its requests.

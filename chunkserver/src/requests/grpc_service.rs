@@ -9,6 +9,7 @@ use gfs_proto::pb::chunkserver_server::Chunkserver as Service;
 use gfs_proto::trace::{self, Place, keep_worst};
 use tonic::{Request, Response, Status};
 
+use super::{bulk_grants, disks, garbage, grant, prefetch, reconcile};
 use crate::data::PushBuffer;
 use crate::state::groups::Groups;
 
@@ -24,23 +25,23 @@ type Reply<T> = Result<Response<T>, Status>;
 impl Service for ControlService {
     async fn store_version(&self, request: Request<pb::StoreVersionRequest>) -> Reply<pb::StoreVersionReply> {
         let request = request.into_inner();
-        Ok(Response::new(self.0.for_order(request.handle)?.store_version(request)?))
+        Ok(Response::new(grant::store_version(self.0.for_order(request.handle)?, request)?))
     }
 
     async fn reconcile(&self, request: Request<pb::ReconcileRequest>) -> Reply<pb::ReconcileReply> {
         let request = request.into_inner();
-        Ok(Response::new(self.0.for_order(request.handle)?.reconcile(request).await?))
+        Ok(Response::new(reconcile::reconcile(self.0.for_order(request.handle)?, request).await?))
     }
 
     async fn activate(&self, request: Request<pb::ActivateRequest>) -> Reply<pb::ActivateReply> {
         let request = request.into_inner();
-        self.0.for_order(request.handle)?.activate(&request)?;
+        grant::activate(self.0.for_order(request.handle)?, &request)?;
         Ok(Response::new(pb::ActivateReply {}))
     }
 
     async fn exclude(&self, request: Request<pb::ExcludeRequest>) -> Reply<pb::ExcludeReply> {
         let request = request.into_inner();
-        Ok(Response::new(self.0.for_order(request.handle)?.exclude(&request)?))
+        Ok(Response::new(grant::exclude(self.0.for_order(request.handle)?, &request)?))
     }
 
     async fn delete_replica(
@@ -48,13 +49,13 @@ impl Service for ControlService {
         request: Request<pb::DeleteReplicaRequest>,
     ) -> Reply<pb::DeleteReplicaReply> {
         let request = request.into_inner();
-        Ok(Response::new(self.0.for_order(request.handle)?.delete_replicas(request).await?))
+        Ok(Response::new(garbage::delete_replicas(self.0.for_order(request.handle)?, request).await?))
     }
 
     async fn copy_replica(&self, request: Request<pb::CopyReplicaRequest>) -> Reply<pb::CopyReplicaReply> {
         let server = self.0.for_order(request.get_ref().handle)?.clone();
         let (copier, pushed) = (server.clone(), self.1.clone());
-        let copy = move || copier.copy_replica(&request.into_inner(), &pushed);
+        let copy = move || grant::copy_replica(&copier, &request.into_inner(), &pushed);
         let _waiting = trace::waiting(Place::Disk);
         let made = self.0.root.environment.workers.run(copy).await??;
         if let Some(appending) = made.appending {
@@ -65,12 +66,12 @@ impl Service for ControlService {
 
     async fn offer_replica(&self, request: Request<pb::OfferReplicaRequest>) -> Reply<pb::OfferReplicaReply> {
         let request = request.into_inner();
-        Ok(Response::new(self.0.for_order(request.handle)?.offer_replica(request)?))
+        Ok(Response::new(prefetch::offer_replica(self.0.for_order(request.handle)?, request)?))
     }
 
     async fn prefetch(&self, request: Request<pb::PrefetchRequest>) -> Reply<pb::PrefetchReply> {
         let request = request.into_inner();
-        Ok(Response::new(self.0.for_order(request.handle)?.prefetch(request).await?))
+        Ok(Response::new(prefetch::prefetch(self.0.for_order(request.handle)?, request).await?))
     }
 
     async fn inspect_replica(
@@ -78,7 +79,7 @@ impl Service for ControlService {
         request: Request<pb::InspectReplicaRequest>,
     ) -> Reply<pb::InspectReplicaReply> {
         let request = request.into_inner();
-        Ok(Response::new(self.0.for_order(request.handle)?.inspect_replica(&request)?))
+        Ok(Response::new(grant::inspect_replica(self.0.for_order(request.handle)?, &request)?))
     }
 
     async fn probe(&self, request: Request<pb::ProbeRequest>) -> Reply<pb::ProbeReply> {
@@ -91,7 +92,7 @@ impl Service for ControlService {
 
     async fn control_disk(&self, request: Request<pb::ControlDiskRequest>) -> Reply<pb::ControlDiskReply> {
         let request = request.into_inner();
-        Ok(Response::new(self.0.for_order_of(request.head.as_ref()).control_disk(request).await?))
+        Ok(Response::new(disks::control_disk(self.0.for_order_of(request.head.as_ref()), request).await?))
     }
 
     async fn calls(&self, request: Request<pb::CallsRequest>) -> Reply<pb::CallsReply> {
@@ -103,12 +104,12 @@ impl Service for ControlService {
 
     async fn collect(&self, request: Request<pb::CollectRequest>) -> Reply<pb::CollectReply> {
         let request = request.into_inner();
-        Ok(Response::new(self.0.for_order(request.handle)?.describe_content(&request)?))
+        Ok(Response::new(reconcile::describe_content(self.0.for_order(request.handle)?, &request)?))
     }
 
     async fn adopt(&self, request: Request<pb::AdoptRequest>) -> Reply<pb::AdoptReply> {
         let request = request.into_inner();
-        self.0.for_order(request.handle)?.adopt(request).await?;
+        reconcile::adopt(self.0.for_order(request.handle)?, request).await?;
         Ok(Response::new(pb::AdoptReply {}))
     }
 }
@@ -117,12 +118,14 @@ impl Service for ControlService {
 impl BulkGrants for ControlService {
     async fn take_part(&self, request: Request<pb::TakePartRequest>) -> Reply<pb::TakePartReply> {
         let request = request.into_inner();
-        Ok(Response::new(self.0.for_order(first_handle(&request.grants))?.take_part(request).await?))
+        Ok(Response::new(
+            bulk_grants::take_part(self.0.for_order(first_handle(&request.grants))?, request).await?,
+        ))
     }
 
     async fn fetch_kept(&self, request: Request<pb::FetchKeptRequest>) -> Reply<pb::FetchKeptReply> {
         let request = request.into_inner();
-        Ok(Response::new(self.0.for_order(first_handle(&request.grants))?.read_kept(&request)?))
+        Ok(Response::new(bulk_grants::read_kept(self.0.for_order(first_handle(&request.grants))?, &request)?))
     }
 }
 

@@ -10,6 +10,7 @@ use super::read::ASK_TIMEOUT;
 use crate::replica::ChunkPosition;
 use crate::state::chunk::State;
 use crate::state::server::Chunkserver;
+use crate::state::upkeep::mark_committed;
 
 enum Awaited {
     /// The next commit at the primary, or the next mutation at a secondary.
@@ -18,48 +19,49 @@ enum Awaited {
     Primary(Peer, ChunkVersion),
 }
 
-impl Chunkserver {
-    /// Waits until more than `length` bytes are committed, or the chunk is sealed or gets a new grant. The caller limits
-    /// the time.
-    pub(crate) async fn until_longer_than(&self, handle: ChunkHandle, length: u32) {
-        if let Some(shard) = self.serving_shards(handle).pop() {
-            if let Some(woken) = self.subscribe_at_shard(shard, length) {
-                woken.await.ok();
-            }
-            return;
+/// Waits until more than `length` bytes are committed, or the chunk is sealed or gets a new grant. The caller limits
+/// the time.
+pub(crate) async fn until_longer_than(server: &Chunkserver, handle: ChunkHandle, length: u32) {
+    if let Some(shard) = server.serving_shards(handle).pop() {
+        if let Some(woken) = subscribe_at_shard(server, shard, length) {
+            woken.await.ok();
         }
-        let Some(chunk) = self.find_chunk(handle) else { return };
-        while let Some(awaited) = chunk.with_state_inline(|state| subscribe_unless_longer(state, length)) {
-            match awaited {
-                Awaited::Mutation(woken) => {
-                    if woken.await.is_err() {
-                        return;
-                    }
-                }
-                Awaited::Primary(primary, version) => {
-                    let meta = pb::CommittedMeta { waits_beyond: Some(length) };
-                    let answer =
-                        self.links.ask_committed_or_wait(&primary, handle, version, meta, ASK_TIMEOUT);
-                    if let Ok(answer) = answer.await {
-                        self.mark_committed(handle, version, Serial::from_raw(answer.serial));
-                    }
+        return;
+    }
+    let Some(chunk) = server.find_chunk(handle) else { return };
+    while let Some(awaited) = chunk.with_state_inline(|state| subscribe_unless_longer(state, length)) {
+        match awaited {
+            Awaited::Mutation(woken) => {
+                if woken.await.is_err() {
                     return;
                 }
             }
+            Awaited::Primary(primary, version) => {
+                let meta = pb::CommittedMeta { waits_beyond: Some(length) };
+                let answer = server.links.ask_committed_or_wait(&primary, handle, version, meta, ASK_TIMEOUT);
+                if let Ok(answer) = answer.await {
+                    mark_committed(server, handle, version, Serial::from_raw(answer.serial));
+                }
+                return;
+            }
         }
     }
+}
 
-    /// A coded chunk grows only after it is turned back into replicas, which wakes the waiters of its shards.
-    fn subscribe_at_shard(&self, shard: ShardHandle, length: u32) -> Option<oneshot::Receiver<()>> {
-        let description = self.shared.descriptions.last_read(shard)?;
-        if description.content().length > length || description.content().sealed {
-            return None;
-        }
-        self.find_chunk(shard.stored())?.with_state_inline(|state| {
-            state.replica.as_ref()?.check_validated(&self.fence(), self.now()).ok()?;
-            Some(state.commit_waiters.subscribe(Serial::default().next()))
-        })
+/// A coded chunk grows only after it is turned back into replicas, which wakes the waiters of its shards.
+fn subscribe_at_shard(
+    server: &Chunkserver,
+    shard: ShardHandle,
+    length: u32,
+) -> Option<oneshot::Receiver<()>> {
+    let description = server.shared.descriptions.last_read(shard)?;
+    if description.content().length > length || description.content().sealed {
+        return None;
     }
+    server.find_chunk(shard.stored())?.with_state_inline(|state| {
+        state.replica.as_ref()?.check_validated(&server.fence(), server.now()).ok()?;
+        Some(state.commit_waiters.subscribe(Serial::default().next()))
+    })
 }
 
 fn subscribe_unless_longer(state: &mut State, length: u32) -> Option<Awaited> {

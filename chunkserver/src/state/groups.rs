@@ -8,6 +8,7 @@ use gfs_proto::volume::{Group, VOLUMES_MAX, Volume};
 use gfs_proto::{Error, Result, pb};
 use tokio::sync::watch;
 
+use super::upkeep::start_new_epoch;
 use crate::state::change_journal::Change;
 use crate::state::server::Chunkserver;
 use crate::store::{Relocation, piece_kind};
@@ -35,7 +36,7 @@ impl StoredVolume {
     /// Refuses all frames and orders for the volume. Its replicas stay on the disks.
     pub(crate) fn stop_serving(&self) {
         self.is_served.store(false, Ordering::Relaxed);
-        self.server.start_new_epoch();
+        start_new_epoch(&self.server);
         self.server.leader.set(None, false);
     }
 }

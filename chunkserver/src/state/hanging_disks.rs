@@ -18,6 +18,7 @@ use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 
 use crate::state::server::Chunkserver;
+use crate::store;
 
 /// A disk hangs if it completes nothing for this long while calls wait for it.
 const HANGS_AFTER: Duration = Duration::from_secs(10);
@@ -121,6 +122,16 @@ impl Chunkserver {
         call()
     }
 
+    /// Runs a call that waits for the disk of a piece.
+    pub(crate) fn call_store<T>(
+        &self,
+        piece: ChunkHandle,
+        call: impl FnOnce() -> store::Result<T>,
+    ) -> Result<T> {
+        self.check_disk_responds(piece)?;
+        self.run_watching_for_disk_hang(piece, || blocking(call)).map_err(|error| self.to_wire_error(&error))
+    }
+
     pub(crate) fn mark_or_fail_hanging_disks(&self) {
         let now = self.now();
         // For each disk: the number of calls that wait, and the oldest of them.
@@ -220,6 +231,7 @@ mod tests {
 
     use super::*;
     use crate::state::change_journal::Change;
+    use crate::state::upkeep::{build_heartbeat, mark_commits_and_list_unknown, prune_lists_and_lost_chunks};
     use crate::store::Options;
     use crate::tests::upkeep::{append_to, delete, lead, server_in};
 
@@ -287,18 +299,18 @@ mod tests {
             gfs_proto::id::ChunkVersion::from_raw(1),
             server.now(),
         );
-        let heartbeat = server.build_heartbeat(epoch, 1, 0).unwrap();
+        let heartbeat = build_heartbeat(server, epoch, 1, 0).unwrap();
         assert_eq!(heartbeat.extend.len(), 1);
-        server.prune_lists_and_lost_chunks();
-        assert!(server.mark_commits_and_list_unknown().is_empty());
+        prune_lists_and_lost_chunks(server);
+        assert!(mark_commits_and_list_unknown(server).is_empty());
         // The report has what was known before, and is repeated when the disk answers again.
         assert!(server.inventory().describe(ChunkHandle::from_raw(1)).is_some());
         let before = server.journal.lock().last_change();
-        server.prune_lists_and_lost_chunks();
+        prune_lists_and_lost_chunks(server);
         assert_eq!(server.journal.lock().last_change(), before);
         drop(stage.held);
         stage.ended.recv().unwrap();
-        server.prune_lists_and_lost_chunks();
+        prune_lists_and_lost_chunks(server);
         let (changes, _) = server.journal.lock().changes_since(before, 10).unwrap();
         assert_eq!(changes, [(ChunkHandle::from_raw(1), Change::Changed)]);
     }
@@ -330,10 +342,10 @@ mod tests {
         let (server, handle) = (&stage.server, ChunkHandle::from_raw(1));
         let before = server.journal.lock().last_change();
         stage.wait(179);
-        server.prune_lists_and_lost_chunks();
+        prune_lists_and_lost_chunks(server);
         assert!(server.find_chunk(handle).is_some());
         stage.wait(5);
-        server.prune_lists_and_lost_chunks();
+        prune_lists_and_lost_chunks(server);
         assert!(server.find_chunk(handle).is_none());
         let (changes, _) = server.journal.lock().changes_since(before, 10).unwrap();
         assert_eq!(changes, [(handle, Change::Removed)]);

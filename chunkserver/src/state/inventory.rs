@@ -6,6 +6,7 @@ use std::time::Duration;
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::pb;
 
+use super::upkeep::disk_reports;
 use crate::replica::{Replica, ReplicaSummary};
 use crate::state::chunk::{Chunk, summary_of};
 use crate::state::server::Chunkserver;
@@ -63,7 +64,7 @@ impl Inventory for Chunkserver {
     }
 
     fn disks(&self) -> Vec<pb::DiskReport> {
-        self.disk_reports().into_iter().map(disk_report).collect()
+        disk_reports(self).into_iter().map(disk_report).collect()
     }
 }
 

@@ -3,6 +3,7 @@
 
 use gfs_proto::{Error, Result, pb};
 
+use super::upkeep::{end_all_leases, start_new_epoch_if_expired};
 use crate::replica::HeartbeatAnswer;
 use crate::state::server::Chunkserver;
 
@@ -49,7 +50,7 @@ impl Chunkserver {
         marks: pb::LockMarks,
         marks_sent: u64,
     ) {
-        self.start_new_epoch_if_expired();
+        start_new_epoch_if_expired(self);
         let mut fence = self.fence.lock();
         let mut known = self.lock_marks.lock();
         // The marks must be as new as the answer that validates this server.
@@ -58,7 +59,7 @@ impl Chunkserver {
             let has_skipped = fence.take_skip();
             drop((known, fence));
             if has_skipped {
-                self.end_all_leases();
+                end_all_leases(self);
             }
         }
     }

@@ -108,51 +108,52 @@ impl Siblings {
     }
 }
 
-impl Chunkserver {
-    /// Returns the servers of a chunk's shards. Cached locations are refreshed after `age_max`, or sooner if they predate
-    /// `version`. If no master answers, the cached ones are used anyway.
-    pub(crate) async fn locate_shards(
-        &self,
-        description: &Description,
-        version: ChunkVersion,
-        age_max: Duration,
-    ) -> Result<Arc<pb::LocateShardsReply>> {
-        let cached = self.siblings.locations.lock().get(&description.hash()).cloned();
-        if let Some((at, located)) = &cached {
-            let age_max = if located.version < version.raw() { LOOKUP_PAUSE } else { age_max };
-            if self.now().since(*at) < age_max {
-                return Ok(located.clone());
-            }
+/// Returns the servers of a chunk's shards. Cached locations are refreshed after `age_max`, or sooner if they predate
+/// `version`. If no master answers, the cached ones are used anyway.
+pub(crate) async fn locate_shards(
+    server: &Chunkserver,
+    description: &Description,
+    version: ChunkVersion,
+    age_max: Duration,
+) -> Result<Arc<pb::LocateShardsReply>> {
+    let cached = server.siblings.locations.lock().get(&description.hash()).cloned();
+    if let Some((at, located)) = &cached {
+        let age_max = if located.version < version.raw() { LOOKUP_PAUSE } else { age_max };
+        if server.now().since(*at) < age_max {
+            return Ok(located.clone());
         }
-        let answer = self.ask_masters_for_shards(description).await.map(Arc::new);
-        let located = answer.or(cached.map(|(_, located)| located));
-        let located = located.ok_or(Error::NotValidated { handle: description.handle(), damaged: false })?;
-        self.siblings.locations.lock().insert(description.hash(), (self.now(), located.clone()));
-        Ok(located)
     }
+    let answer = ask_masters_for_shards(server, description).await.map(Arc::new);
+    let located = answer.or(cached.map(|(_, located)| located));
+    let located = located.ok_or(Error::NotValidated { handle: description.handle(), damaged: false })?;
+    server.siblings.locations.lock().insert(description.hash(), (server.now(), located.clone()));
+    Ok(located)
+}
 
-    async fn ask_masters_for_shards(&self, description: &Description) -> Option<pb::LocateShardsReply> {
-        let (cluster, us) = self.identity().ok()?;
-        let (handle, now) = (description.handle(), self.now());
-        let request = pb::LocateShardsRequest {
-            cluster: cluster.to_string(),
-            server: us.raw(),
-            handle: handle.raw(),
-            description_hash: description.hash().to_message(),
-        };
-        let mut masters: Vec<AnsweringMaster> = self.siblings.masters.lock().values().cloned().collect();
-        masters.sort_by_key(|master| (now.since(master.answered) > 2 * HEARTBEAT_PERIOD, !master.is_leader));
-        for mut master in masters {
-            match tokio::time::timeout(LOOKUP_TIMEOUT, master.client.locate_shards(request.clone())).await {
-                Ok(Ok(reply)) => return Some(reply.into_inner()),
-                Ok(Err(status)) => {
-                    tracing::debug!(%handle, error = status.message(), "could not locate shards")
-                }
-                Err(_) => tracing::debug!(%handle, "lookup of shards timed out"),
+async fn ask_masters_for_shards(
+    server: &Chunkserver,
+    description: &Description,
+) -> Option<pb::LocateShardsReply> {
+    let (cluster, us) = server.identity().ok()?;
+    let (handle, now) = (description.handle(), server.now());
+    let request = pb::LocateShardsRequest {
+        cluster: cluster.to_string(),
+        server: us.raw(),
+        handle: handle.raw(),
+        description_hash: description.hash().to_message(),
+    };
+    let mut masters: Vec<AnsweringMaster> = server.siblings.masters.lock().values().cloned().collect();
+    masters.sort_by_key(|master| (now.since(master.answered) > 2 * HEARTBEAT_PERIOD, !master.is_leader));
+    for mut master in masters {
+        match tokio::time::timeout(LOOKUP_TIMEOUT, master.client.locate_shards(request.clone())).await {
+            Ok(Ok(reply)) => return Some(reply.into_inner()),
+            Ok(Err(status)) => {
+                tracing::debug!(%handle, error = status.message(), "could not locate shards")
             }
+            Err(_) => tracing::debug!(%handle, "lookup of shards timed out"),
         }
-        None
     }
+    None
 }
 
 #[cfg(test)]

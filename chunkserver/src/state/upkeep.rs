@@ -1,8 +1,7 @@
 //! Builds heartbeats, stores commit marks, and forgets what is outdated.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -61,271 +60,284 @@ impl Backlog {
     }
 }
 
-impl Chunkserver {
-    /// Records a failed member, and tells the leader at once.
-    pub(crate) fn report_failed_member(&self, handle: ChunkHandle, version: ChunkVersion, server: ServerId) {
-        tracing::info!(%handle, %version, %server, "member failed");
-        self.reports.record_failure(handle, MemberFailure { version, server });
-        self.leader.request_heartbeat();
-    }
+/// Records a failed member, and tells the leader at once.
+pub(crate) fn report_failed_member(
+    server: &Chunkserver,
+    handle: ChunkHandle,
+    version: ChunkVersion,
+    member: ServerId,
+) {
+    tracing::info!(%handle, %version, server = %member, "member failed");
+    server.reports.record_failure(handle, MemberFailure { version, server: member });
+    server.leader.request_heartbeat();
+}
 
-    /// Records that a read failed, because no primary could say what is committed. `primary` is this server itself if
-    /// it knows no primary. The leader then checks the primary, and makes a new grant if no primary is active.
-    pub(crate) fn report_unknown_commit(
-        &self,
-        handle: ChunkHandle,
-        version: ChunkVersion,
-        primary: ServerId,
-    ) {
-        self.reports.record_failed_read(handle, MemberFailure { version, server: primary }, self.now());
-        self.leader.request_heartbeat();
-    }
+/// Records that a read failed, because no primary could say what is committed. `primary` is this server itself if
+/// it knows no primary. The leader then checks the primary, and makes a new grant if no primary is active.
+pub(crate) fn report_unknown_commit(
+    server: &Chunkserver,
+    handle: ChunkHandle,
+    version: ChunkVersion,
+    primary: ServerId,
+) {
+    server.reports.record_failed_read(handle, MemberFailure { version, server: primary }, server.now());
+    server.leader.request_heartbeat();
+}
 
-    /// Records that the chunk's commit mark on the disk is outdated.
-    pub(crate) fn schedule_commit_mark(&self, handle: ChunkHandle) {
-        self.backlog.outdated_marks.lock().entry(handle).or_default();
-    }
+/// Records that the chunk's commit mark on the disk is outdated.
+pub(crate) fn schedule_commit_mark(server: &Chunkserver, handle: ChunkHandle) {
+    server.backlog.outdated_marks.lock().entry(handle).or_default();
+}
 
-    /// Writes the commit marks of fully committed chunks, so that after a restart they can be read without their
-    /// primary. Returns the chunks that were idle since the last call and whose last mutation is not known to be
-    /// committed. The caller must ask their primaries: otherwise only the next mutation would tell of the commit.
-    pub(crate) fn mark_commits_and_list_unknown(&self) -> Vec<ChunkWithUnknownCommit> {
-        let marks = std::mem::take(&mut *self.backlog.outdated_marks.lock());
-        let mut unknown = Vec::new();
-        for (handle, before) in marks {
-            let Some(chunk) = self.find_chunk(handle) else { continue };
-            let answers = self.check_disk_responds(handle).ok();
-            let open = answers.and_then(|()| {
-                chunk.try_with_state(Duration::ZERO, |state| {
-                    let replica = state.replica.as_ref()?;
-                    let committed = replica.progress().committed_position()?;
-                    let version = replica.summary().adopted;
-                    if !replica.progress().is_all_committed() {
-                        let primary = replica.grant().and_then(Grant::primary).cloned();
-                        return Some((replica.progress().applied_position().serial, primary, version));
-                    }
-                    if let Err(error) = self.store.set_commit_mark(handle, version, committed.serial) {
-                        tracing::debug!(%handle, %error, "could not write a commit mark");
-                    }
-                    // Report the replica again, so that the masters know its current length when they plan copies
-                    // of it.
-                    self.record_change(handle, Change::Changed);
-                    None
-                })
-            });
-            let Some(open) = open else {
-                // A thread holds the lock and waits for the disk: try again next time.
-                self.backlog.outdated_marks.lock().entry(handle).or_insert(before);
-                continue;
-            };
-            let Some((applied, primary, version)) = open else { continue };
-            self.backlog.outdated_marks.lock().insert(handle, Some(applied));
-            if before == Some(applied)
-                && let Some(primary) = primary.filter(|primary| primary.server != self.own_id())
-            {
-                unknown.push(ChunkWithUnknownCommit { handle, version, primary });
-            }
+/// Writes the commit marks of fully committed chunks, so that after a restart they can be read without their
+/// primary. Returns the chunks that were idle since the last call and whose last mutation is not known to be
+/// committed. The caller must ask their primaries: otherwise only the next mutation would tell of the commit.
+pub(crate) fn mark_commits_and_list_unknown(server: &Chunkserver) -> Vec<ChunkWithUnknownCommit> {
+    let marks = std::mem::take(&mut *server.backlog.outdated_marks.lock());
+    let mut unknown = Vec::new();
+    for (handle, before) in marks {
+        let Some(chunk) = server.find_chunk(handle) else { continue };
+        let answers = server.check_disk_responds(handle).ok();
+        let open = answers.and_then(|()| {
+            chunk.try_with_state(Duration::ZERO, |state| {
+                let replica = state.replica.as_ref()?;
+                let committed = replica.progress().committed_position()?;
+                let version = replica.summary().adopted;
+                if !replica.progress().is_all_committed() {
+                    let primary = replica.grant().and_then(Grant::primary).cloned();
+                    return Some((replica.progress().applied_position().serial, primary, version));
+                }
+                if let Err(error) = server.store.set_commit_mark(handle, version, committed.serial) {
+                    tracing::debug!(%handle, %error, "could not write a commit mark");
+                }
+                // Report the replica again, so that the masters know its current length when they plan copies
+                // of it.
+                server.record_change(handle, Change::Changed);
+                None
+            })
+        });
+        let Some(open) = open else {
+            // A thread holds the lock and waits for the disk: try again next time.
+            server.backlog.outdated_marks.lock().entry(handle).or_insert(before);
+            continue;
+        };
+        let Some((applied, primary, version)) = open else { continue };
+        server.backlog.outdated_marks.lock().insert(handle, Some(applied));
+        if before == Some(applied)
+            && let Some(primary) = primary.filter(|primary| primary.server != server.own_id())
+        {
+            unknown.push(ChunkWithUnknownCommit { handle, version, primary });
         }
-        unknown
     }
+    unknown
+}
 
-    /// Asks the primaries of some of these chunks what is committed. Otherwise the commit mark of an idle
-    /// chunk would stay outdated, and after a restart the chunk could not be read until the next grant.
-    pub(crate) async fn ask_what_is_committed(&self, unknown: Vec<ChunkWithUnknownCommit>, round: u64) {
-        let asked = rotating_subset(unknown, ASKED_MAX, round).into_iter().map(|chunk| async move {
-            let ChunkWithUnknownCommit { handle, version, primary } = chunk;
-            match self.links.ask_committed(&primary, handle, version, ASK_TIMEOUT).await {
-                Ok(answer) => self.mark_committed(handle, version, Serial::from_raw(answer.serial)),
-                Err(error) => tracing::debug!(%handle, %error, "could not ask the primary what is committed"),
+/// Asks the primaries of some of these chunks what is committed. Otherwise the commit mark of an idle
+/// chunk would stay outdated, and after a restart the chunk could not be read until the next grant.
+pub(crate) async fn ask_what_is_committed(
+    server: &Chunkserver,
+    unknown: Vec<ChunkWithUnknownCommit>,
+    round: u64,
+) {
+    let asked = rotating_subset(unknown, ASKED_MAX, round).into_iter().map(|chunk| async move {
+        let ChunkWithUnknownCommit { handle, version, primary } = chunk;
+        match server.links.ask_committed(&primary, handle, version, ASK_TIMEOUT).await {
+            Ok(answer) => mark_committed(server, handle, version, Serial::from_raw(answer.serial)),
+            Err(error) => tracing::debug!(%handle, %error, "could not ask the primary what is committed"),
+        }
+    });
+    join_all(asked).await;
+}
+
+/// Records that the primary of a version has committed everything up to this serial.
+pub(crate) fn mark_committed(
+    server: &Chunkserver,
+    handle: ChunkHandle,
+    version: ChunkVersion,
+    committed: Serial,
+) {
+    let Some(chunk) = server.find_chunk(handle) else { return };
+    chunk.with_state_inline(|state| {
+        if let Some(replica) = &mut state.replica {
+            replica.mark_committed(version, committed);
+            schedule_commit_mark(server, handle);
+        }
+    });
+}
+
+/// Starts a new epoch if the last validation has expired.
+pub(crate) fn start_new_epoch_if_expired(server: &Chunkserver) {
+    let next = Epoch::from_raw(server.environment.clock.wall().raw());
+    let mut fence = server.fence.lock();
+    if fence.start_new_epoch_if_expired(server.now(), next) {
+        tracing::info!(epoch = %fence.epoch(), "no leader has answered in time: refusing reads until one does");
+    }
+}
+
+/// Stops ordering the mutations of all chunks. A chunk whose disk hangs takes none anyway.
+// Guard lease_outlives_restore: the writes would be acknowledged, and belong to no file.
+pub(crate) fn end_all_leases(server: &Chunkserver) {
+    for chunk in server.loaded_chunks() {
+        if server.check_disk_responds(chunk.handle).is_ok() {
+            chunk.try_with_state(Duration::from_secs(1), |state| {
+                if let Some(replica) = state.replica.as_mut().filter(|replica| replica.primary().is_some()) {
+                    replica.end_lease();
+                    state.wake_waiters_and_drop_tickets();
+                }
+            });
+        }
+    }
+}
+
+/// Ends the permission to serve reads. The server must register and report again to get a new one.
+pub(crate) fn start_new_epoch(server: &Chunkserver) {
+    server.fence.lock().start_new_epoch(Epoch::from_raw(server.environment.clock.wall().raw()));
+}
+
+pub(crate) fn build_heartbeat(
+    server: &Chunkserver,
+    epoch: Epoch,
+    sequence: u64,
+    reported: u64,
+) -> Result<pb::HeartbeatRequest> {
+    let (cluster, us) = server.identity()?;
+    let disks = server.inventory().disks();
+    let now = server.now();
+    let used = server.reports.leases_in_use(now);
+    let extend =
+        rotating_subset(used, HEARTBEAT_ENTRIES_MAX, sequence).into_iter().map(|(handle, version)| {
+            let committed = try_committed_as_primary(server, handle, version);
+            pb::LeaseUse {
+                handle: handle.raw(),
+                version: version.raw(),
+                length: committed.map(|position| position.length),
+                serial: committed.map_or(0, |position| position.serial.raw()),
             }
         });
-        join_all(asked).await;
-    }
+    let extend = extend.collect();
+    let failures = rotating_subset(server.reports.failures_to_report(), HEARTBEAT_ENTRIES_MAX, sequence);
+    let (pace_period, paces) = server.paces.report(now);
+    let is_root = server.group.is_root();
+    let (chunks, volumes) = match (server.has_volumes(), is_root) {
+        (false, _) => (disks.iter().map(|disk| disk.chunks).sum(), Vec::new()),
+        (true, true) => (server.chunk_count(), server.store.volumes().iter().map(Into::into).collect()),
+        (true, false) => (server.chunk_count(), Vec::new()),
+    };
+    Ok(pb::HeartbeatRequest {
+        cluster: cluster.to_string(),
+        server: us.raw(),
+        epoch: epoch.raw(),
+        sequence,
+        reported,
+        total_bytes: disks.iter().map(|disk| disk.total_bytes).fold(0, u64::saturating_add),
+        free_bytes: free_bytes_for_new_replicas(&disks),
+        used_bytes: disks.iter().map(|disk| disk.used_bytes).fold(0, u64::saturating_add),
+        chunks,
+        extend,
+        failures,
+        disks,
+        paces,
+        pace_period,
+        freezes: recent_freezes(MEMBER_TIMINGS_PERIOD),
+        access: Some(server.gate.report()),
+        traffic: is_root.then(|| server.shared.traffic.totals()),
+        lock_marks_changed: server.lock_marks.lock().changed(),
+        volumes,
+        omits_disks: false,
+        takes_short_answers: true,
+        knows_shards: true,
+        tasks: if is_root && sequence % TASKS_EVERY == 1 { server.shared.tasks.list() } else { Vec::new() },
+    })
+}
 
-    /// Records that the primary of a version has committed everything up to this serial.
-    pub(crate) fn mark_committed(&self, handle: ChunkHandle, version: ChunkVersion, committed: Serial) {
-        let Some(chunk) = self.find_chunk(handle) else { return };
-        chunk.with_state_inline(|state| {
-            if let Some(replica) = &mut state.replica {
-                replica.mark_committed(version, committed);
-                self.schedule_commit_mark(handle);
-            }
-        });
-    }
+/// The disks with their health. Waits for none of them.
+pub(crate) fn disk_reports(server: &Chunkserver) -> Vec<(DiskSpaceReport, Option<pb::DiskHealth>)> {
+    server.store.disk_reports(server.environment.clock.wall(), server.shared.scrub_period())
+}
 
-    /// Starts a new epoch if the last validation has expired.
-    pub(crate) fn start_new_epoch_if_expired(&self) {
-        let next = Epoch::from_raw(self.environment.clock.wall().raw());
-        let mut fence = self.fence.lock();
-        if fence.start_new_epoch_if_expired(self.now(), next) {
-            tracing::info!(epoch = %fence.epoch(), "no leader has answered in time: refusing reads until one does");
+/// The committed position of a chunk. `None` if this server is not the active primary of this version, or
+/// if a thread holds the chunk's lock and waits for the disk.
+fn try_committed_as_primary(
+    server: &Chunkserver,
+    handle: ChunkHandle,
+    version: ChunkVersion,
+) -> Option<ChunkPosition> {
+    let committed = |state: &mut State| {
+        let replica = state.replica.as_ref()?;
+        replica.primary_at(version).ok()?;
+        replica.progress().committed_position()
+    };
+    server.find_chunk(handle)?.try_with_state(Duration::ZERO, committed).flatten()
+}
+
+/// Removes the entries about leases in use and failed members that no heartbeat needs any more. Forgets
+/// the chunks of failed disks.
+pub(crate) fn prune_lists_and_lost_chunks(server: &Chunkserver) {
+    let now = server.now();
+    server.reports.drop_old(now);
+    drop_obsolete_failures(server);
+    repeat_outdated_reports(server);
+    server.journal.lock().forget_reported(now);
+    // Count only disks that have stopped. A disk whose free space can't be read still serves its chunks,
+    // and may stop later.
+    let failed = server.store.failed_disk_count();
+    if server.backlog.failed_disks.swap(failed, Ordering::Relaxed) < failed {
+        drop_chunks_of_failed_disks(server);
+    }
+}
+
+/// Reports the chunks again whose lock was not free at their last report.
+fn repeat_outdated_reports(server: &Chunkserver) {
+    let unsure = std::mem::take(&mut *server.backlog.outdated_reports.lock());
+    for handle in unsure {
+        let Some(chunk) = server.find_chunk(handle) else { continue };
+        if chunk.try_with_state(Duration::ZERO, |_| server.record_change(handle, Change::Changed)).is_none() {
+            server.backlog.report_again(handle);
         }
     }
+}
 
-    /// Stops ordering the mutations of all chunks. A chunk whose disk hangs takes none anyway.
-    // Guard lease_outlives_restore: the writes would be acknowledged, and belong to no file.
-    pub(crate) fn end_all_leases(&self) {
-        for chunk in self.loaded_chunks() {
-            if self.check_disk_responds(chunk.handle).is_ok() {
-                chunk.try_with_state(Duration::from_secs(1), |state| {
-                    if let Some(replica) =
-                        state.replica.as_mut().filter(|replica| replica.primary().is_some())
-                    {
-                        replica.end_lease();
-                        state.wake_waiters_and_drop_tickets();
-                    }
-                });
-            }
-        }
-    }
-
-    /// Ends the permission to serve reads. The server must register and report again to get a new one.
-    pub(crate) fn start_new_epoch(&self) {
-        self.fence.lock().start_new_epoch(Epoch::from_raw(self.environment.clock.wall().raw()));
-    }
-
-    pub(crate) fn build_heartbeat(
-        &self,
-        epoch: Epoch,
-        sequence: u64,
-        reported: u64,
-    ) -> Result<pb::HeartbeatRequest> {
-        let (cluster, server) = self.identity()?;
-        let disks = self.inventory().disks();
-        let now = self.now();
-        let used = self.reports.leases_in_use(now);
-        let extend =
-            rotating_subset(used, HEARTBEAT_ENTRIES_MAX, sequence).into_iter().map(|(handle, version)| {
-                let committed = self.try_committed_as_primary(handle, version);
-                pb::LeaseUse {
-                    handle: handle.raw(),
-                    version: version.raw(),
-                    length: committed.map(|position| position.length),
-                    serial: committed.map_or(0, |position| position.serial.raw()),
-                }
-            });
-        let extend = extend.collect();
-        let failures = rotating_subset(self.reports.failures_to_report(), HEARTBEAT_ENTRIES_MAX, sequence);
-        let (pace_period, paces) = self.paces.report(now);
-        let is_root = self.group.is_root();
-        let (chunks, volumes) = match (self.has_volumes(), is_root) {
-            (false, _) => (disks.iter().map(|disk| disk.chunks).sum(), Vec::new()),
-            (true, true) => (self.chunk_count(), self.store.volumes().iter().map(Into::into).collect()),
-            (true, false) => (self.chunk_count(), Vec::new()),
+/// Forgets a member's failure once this server is no longer the primary of the version in which it failed. The
+/// chunk has a newer grant by then, and without this cleanup heartbeats would report the failure for ever.
+fn drop_obsolete_failures(server: &Chunkserver) {
+    for (handle, failure) in server.reports.failed_mutations() {
+        let is_primary = |state: &mut State| {
+            state.replica.as_ref().is_some_and(|replica| replica.primary_at(failure.version).is_ok())
         };
-        Ok(pb::HeartbeatRequest {
-            cluster: cluster.to_string(),
-            server: server.raw(),
-            epoch: epoch.raw(),
-            sequence,
-            reported,
-            total_bytes: disks.iter().map(|disk| disk.total_bytes).fold(0, u64::saturating_add),
-            free_bytes: free_bytes_for_new_replicas(&disks),
-            used_bytes: disks.iter().map(|disk| disk.used_bytes).fold(0, u64::saturating_add),
-            chunks,
-            extend,
-            failures,
-            disks,
-            paces,
-            pace_period,
-            freezes: recent_freezes(MEMBER_TIMINGS_PERIOD),
-            access: Some(self.gate.report()),
-            traffic: is_root.then(|| self.shared.traffic.totals()),
-            lock_marks_changed: self.lock_marks.lock().changed(),
-            volumes,
-            omits_disks: false,
-            takes_short_answers: true,
-            knows_shards: true,
-            tasks: if is_root && sequence % TASKS_EVERY == 1 { self.shared.tasks.list() } else { Vec::new() },
-        })
+        let chunk = server.find_chunk(handle);
+        let stands =
+            chunk.is_some_and(|chunk| chunk.try_with_state(Duration::ZERO, is_primary).unwrap_or(true));
+        server.reports.forget_failure_if(handle, |known| !stands && known == failure);
     }
+}
 
-    /// The disks with their health. Waits for none of them.
-    pub(crate) fn disk_reports(&self) -> Vec<(DiskSpaceReport, Option<pb::DiskHealth>)> {
-        self.store.disk_reports(self.environment.clock.wall(), self.shared.scrub_period())
-    }
-
-    /// The committed position of a chunk. `None` if this server is not the active primary of this version, or
-    /// if a thread holds the chunk's lock and waits for the disk.
-    fn try_committed_as_primary(&self, handle: ChunkHandle, version: ChunkVersion) -> Option<ChunkPosition> {
-        let committed = |state: &mut State| {
-            let replica = state.replica.as_ref()?;
-            replica.primary_at(version).ok()?;
-            replica.progress().committed_position()
-        };
-        self.find_chunk(handle)?.try_with_state(Duration::ZERO, committed).flatten()
-    }
-
-    /// Removes the entries about leases in use and failed members that no heartbeat needs any more. Forgets
-    /// the chunks of failed disks.
-    pub(crate) fn prune_lists_and_lost_chunks(&self) {
-        let now = self.now();
-        self.reports.drop_old(now);
-        self.drop_obsolete_failures();
-        self.repeat_outdated_reports();
-        self.journal.lock().forget_reported(now);
-        // Count only disks that have stopped. A disk whose free space can't be read still serves its chunks,
-        // and may stop later.
-        let failed = self.store.failed_disk_count();
-        if self.backlog.failed_disks.swap(failed, Ordering::Relaxed) < failed {
-            self.drop_chunks_of_failed_disks();
-        }
-    }
-
-    /// Reports the chunks again whose lock was not free at their last report.
-    fn repeat_outdated_reports(&self) {
-        let unsure = std::mem::take(&mut *self.backlog.outdated_reports.lock());
-        for handle in unsure {
-            let Some(chunk) = self.find_chunk(handle) else { continue };
-            if chunk.try_with_state(Duration::ZERO, |_| self.record_change(handle, Change::Changed)).is_none()
-            {
-                self.backlog.report_again(handle);
-            }
-        }
-    }
-
-    /// Forgets a member's failure once this server is no longer the primary of the version in which it failed. The
-    /// chunk has a newer grant by then, and without this cleanup heartbeats would report the failure for ever.
-    fn drop_obsolete_failures(&self) {
-        for (handle, failure) in self.reports.failed_mutations() {
-            let is_primary = |state: &mut State| {
-                state.replica.as_ref().is_some_and(|replica| replica.primary_at(failure.version).is_ok())
-            };
-            let chunk = self.find_chunk(handle);
-            let stands =
-                chunk.is_some_and(|chunk| chunk.try_with_state(Duration::ZERO, is_primary).unwrap_or(true));
-            self.reports.forget_failure_if(handle, |known| !stands && known == failure);
-        }
-    }
-
-    /// Forgets the chunks of a failed disk. The server goes on, and the masters make new replicas.
-    fn drop_chunks_of_failed_disks(&self) {
-        for chunk in self.loaded_chunks() {
-            let is_lost = || self.store.is_lost(chunk.handle);
-            let gone = chunk.try_with_state(LOST_TIMEOUT, |state| {
-                let gone = state.replica.is_some() && is_lost();
-                if gone {
-                    state.mark_removed();
-                }
-                gone
-            });
-            // A thread may hold the lock until the disk answers, perhaps for ever.
-            let gone = gone.unwrap_or_else(|| {
-                let gone = chunk.last_summary().is_some() && is_lost();
-                if gone {
-                    chunk.abandon();
-                }
-                gone
-            });
+/// Forgets the chunks of a failed disk. The server goes on, and the masters make new replicas.
+fn drop_chunks_of_failed_disks(server: &Chunkserver) {
+    for chunk in server.loaded_chunks() {
+        let is_lost = || server.store.is_lost(chunk.handle);
+        let gone = chunk.try_with_state(LOST_TIMEOUT, |state| {
+            let gone = state.replica.is_some() && is_lost();
             if gone {
-                self.remove_chunk(&chunk);
+                state.mark_removed();
             }
+            gone
+        });
+        // A thread may hold the lock until the disk answers, perhaps for ever.
+        let gone = gone.unwrap_or_else(|| {
+            let gone = chunk.last_summary().is_some() && is_lost();
+            if gone {
+                chunk.abandon();
+            }
+            gone
+        });
+        if gone {
+            server.remove_chunk(&chunk);
         }
-        let own = self.store.lost_replicas().filter(|handle| self.owns(handle.raw()));
-        let lost = own.inspect(|handle| self.record_change(*handle, Change::Removed)).count();
-        tracing::warn!(lost, "dropped the chunks of a failed disk: the masters re-replicate them");
-        self.leader.request_heartbeat();
     }
+    let own = server.store.lost_replicas().filter(|handle| server.owns(handle.raw()));
+    let lost = own.inspect(|handle| server.record_change(*handle, Change::Removed)).count();
+    tracing::warn!(lost, "dropped the chunks of a failed disk: the masters re-replicate them");
+    server.leader.request_heartbeat();
 }
 
 /// The free space of the disks that get new replicas. If all are drained or failing, it is theirs: the masters then decide

@@ -7,6 +7,7 @@ use gfs_proto::{Error, pb};
 use super::upkeep::server_on;
 use super::{CHUNK, CHUNK_BYTES, CLUSTER, Cluster};
 use crate::replica::{ChunkValidation, CommitState, Replica};
+use crate::requests::{grant, reconcile};
 use crate::state::chunk::Chunk;
 
 fn uuid(server: u8) -> Uuid {
@@ -45,7 +46,7 @@ async fn only_present_members_collect_and_order_adoptions() {
         .unwrap();
     let (cluster, handle) = (CLUSTER.to_string(), CHUNK.raw());
     for (version, member, outsider) in [(1, 2, 3), (2, 3, 2)] {
-        server.store_version(grant(version, member)).unwrap();
+        grant::store_version(&server, grant(version, member)).unwrap();
         let collect =
             pb::CollectRequest { cluster: cluster.clone(), server: 1, handle, version, verify: false };
         let adopt = pb::AdoptRequest {
@@ -57,7 +58,12 @@ async fn only_present_members_collect_and_order_adoptions() {
             primary: Some(pb::Replica::default()),
             ..Default::default()
         };
-        let both = async || [server.describe_content(&collect).map(drop), server.adopt(adopt.clone()).await];
+        let both = async || {
+            [
+                reconcile::describe_content(&server, &collect).map(drop),
+                reconcile::adopt(&server, adopt.clone()).await,
+            ]
+        };
         for refused in call_of(outsider).scope(both()).await {
             assert!(matches!(refused, Err(Error::Denied { .. })), "{refused:?}");
         }
@@ -68,7 +74,7 @@ async fn only_present_members_collect_and_order_adoptions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn replica_from_the_disk_knows_no_member() {
     let (_files, server) = server_on(&["/a"]);
-    server.store_version(grant(1, 2)).unwrap();
+    grant::store_version(&server, grant(1, 2)).unwrap();
     let summary = server.find_chunk(CHUNK).unwrap().last_summary().unwrap();
     let replica =
         Replica::from_disk(server.own_id(), CHUNK, summary, CommitState::Unknown, ChunkValidation::default());

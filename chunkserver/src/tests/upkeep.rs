@@ -12,8 +12,10 @@ use gfs_proto::random::SystemRandom;
 use gfs_proto::{Environment, pb};
 
 use super::{CHUNK_BYTES, CLUSTER, Cluster};
+use crate::requests::{garbage, grant};
 use crate::state::change_journal::Change;
 use crate::state::server::Chunkserver;
+use crate::state::upkeep;
 use crate::store::{Durability, Mutation, Options, Store};
 
 const US: ServerId = ServerId::from_raw(1);
@@ -53,10 +55,12 @@ pub(crate) fn lead(server: &Chunkserver, handle: u64) {
         chunk_bytes: CHUNK_BYTES,
         ..Default::default()
     };
-    server.store_version(request).unwrap();
-    server
-        .activate(&pb::ActivateRequest { head: Cluster::head(1), handle, version: 1, ends_appends: false })
-        .unwrap();
+    grant::store_version(server, request).unwrap();
+    grant::activate(
+        server,
+        &pb::ActivateRequest { head: Cluster::head(1), handle, version: 1, ends_appends: false },
+    )
+    .unwrap();
 }
 
 /// Appends ten bytes to a chunk in the store.
@@ -77,18 +81,18 @@ pub(crate) fn append_to(server: &Chunkserver, handle: u64, serial: u64) -> crate
 
 /// Deletes a replica as the leader's order does, but on this thread.
 pub(crate) fn delete(server: &Chunkserver, handle: u64) -> gfs_proto::Result<bool> {
-    Ok(!server.delete_and_sync(&[pb::GarbageReplica { handle, version_max: 9 }])?.is_empty())
+    Ok(!garbage::delete_and_sync(server, &[pb::GarbageReplica { handle, version_max: 9 }])?.is_empty())
 }
 
 /// Reports the other member as failed.
 fn fail(server: &Chunkserver, handle: u64) {
-    server.report_failed_member(ChunkHandle::from_raw(handle), ChunkVersion::from_raw(1), OTHER);
+    upkeep::report_failed_member(server, ChunkHandle::from_raw(handle), ChunkVersion::from_raw(1), OTHER);
 }
 
 /// The chunks whose failures are in a heartbeat.
 fn reported_handles(server: &Chunkserver, sequence: u64) -> BTreeSet<u64> {
     let epoch = server.epoch();
-    let heartbeat = server.build_heartbeat(epoch, sequence, 0).unwrap();
+    let heartbeat = upkeep::build_heartbeat(server, epoch, sequence, 0).unwrap();
     heartbeat.failures.iter().map(|failure| failure.handle).collect()
 }
 
@@ -100,7 +104,7 @@ fn failures_at_ended_versions_are_not_reported() {
         fail(&server, handle);
         let (head, version) = (Cluster::head(1), 2);
         if handle % 2 == 0 {
-            server.exclude(&pb::ExcludeRequest { head, handle, version }).unwrap();
+            grant::exclude(&server, &pb::ExcludeRequest { head, handle, version }).unwrap();
         } else {
             assert!(delete(&server, handle).unwrap());
         }
@@ -110,7 +114,7 @@ fn failures_at_ended_versions_are_not_reported() {
     assert_eq!(reported_handles(&server, 1), BTreeSet::from([2000]));
     // Chunk 3 has no replica on this server any more, as after the loss of a disk.
     fail(&server, 3);
-    server.prune_lists_and_lost_chunks();
+    upkeep::prune_lists_and_lost_chunks(&server);
     assert_eq!(reported_handles(&server, 2), BTreeSet::from([2000]));
 }
 
@@ -132,7 +136,7 @@ fn only_a_stopped_disk_loses_its_chunks() {
     lead(&server, 1);
     let handle = ChunkHandle::from_raw(1);
     files.fail_space(true);
-    server.prune_lists_and_lost_chunks();
+    upkeep::prune_lists_and_lost_chunks(&server);
     assert!(server.chunk_for_request(handle).is_ok(), "the chunk is still served");
     // All syncs fail from now on. An idle server notices this at its next sync.
     files.fail_syncs(true);
@@ -149,7 +153,7 @@ fn only_a_stopped_disk_loses_its_chunks() {
     };
     server.store.apply(handle, &sync).unwrap().wait().unwrap_err();
     let before = server.journal.lock().last_change();
-    server.prune_lists_and_lost_chunks();
+    upkeep::prune_lists_and_lost_chunks(&server);
     assert!(server.chunk_for_request(handle).is_err());
     let (changes, _) = server.journal.lock().changes_since(before, 10).unwrap();
     assert_eq!(changes, [(handle, Change::Removed)]);

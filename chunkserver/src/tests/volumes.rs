@@ -9,6 +9,7 @@ use gfs_proto::volume::{Group, Volume, VolumeState};
 
 use super::upkeep::{lead, server_on};
 use super::*;
+use crate::masters::credentials;
 use crate::state::groups::Groups;
 
 /// The fake master of a group.
@@ -382,7 +383,7 @@ async fn volume_brings_no_chunk_token_key_and_waits_for_that_of_the_root() {
     };
     groups.compare_access(volume, Some(&update(5)));
     assert!(groups.check_access_is_current(volume).is_err());
-    root.take_access_update(update(5), &[]);
+    credentials::take_access_update(&root, update(5), &[]);
     for (epoch, is_current) in [(4, true), (5, true), (6, false)] {
         groups.compare_access(volume, Some(&update(epoch)));
         assert_eq!(groups.check_access_is_current(volume).is_ok(), is_current);

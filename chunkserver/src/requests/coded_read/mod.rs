@@ -15,4 +15,8 @@ mod own_piece;
 mod shard_reader;
 mod source;
 
+pub(super) use for_client::{admit_coded_read, finish_coded_read};
+pub(super) use for_sibling::read_for_sibling;
+pub(super) use own_piece::{check_all_blocks, read_own_piece, verify_shard};
 pub(crate) use shard_reader::ShardReader;
+pub(super) use source::fetch_description;

@@ -12,6 +12,7 @@ use gfs_proto::link::{self, Links, Peer};
 use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::{Error, Result, pb};
 
+use super::for_sibling::read_for_sibling;
 use crate::codec::{Description, ShardHeader};
 use crate::data::read::ReadPart;
 use crate::data::{ExpectedShard, ReadRequest};
@@ -125,7 +126,7 @@ impl ShardSource {
                 max_age: Duration::ZERO,
                 timeout: ANSWER_TIMEOUT,
             };
-            return match server.read_for_sibling(&request, expected)?.and_then(|mut plan| plan.parts.pop()) {
+            return match read_for_sibling(server, &request, expected)?.and_then(|mut plan| plan.parts.pop()) {
                 Some(ReadPart::Bytes(bytes, crcs)) => Ok(Payload { offset, bytes, crcs }),
                 Some(ReadPart::File(_)) | None => Ok(Payload::default()),
             };
@@ -148,23 +149,21 @@ impl ShardSource {
     }
 }
 
-impl Chunkserver {
-    /// Reads the description with this hash from the first source whose header is intact.
-    pub(crate) async fn fetch_description(
-        &self,
-        handle: ChunkHandle,
-        hash: DescriptionHash,
-        sources: &[pb::PieceSource],
-    ) -> Result<Arc<Description>> {
-        let mut sources = ShardSource::parse_all(self, handle, sources);
-        let now = self.now();
-        sources.sort_by_cached_key(|source| self.siblings.is_avoided(source.holder.server, now));
-        for source in sources {
-            match source.read_description(self, hash).await {
-                Ok(description) => return Ok(Arc::new(description)),
-                Err(error) => tracing::debug!(shard = %source.shard, %error, "could not read a description"),
-            }
+/// Reads the description with this hash from the first source whose header is intact.
+pub(crate) async fn fetch_description(
+    server: &Chunkserver,
+    handle: ChunkHandle,
+    hash: DescriptionHash,
+    sources: &[pb::PieceSource],
+) -> Result<Arc<Description>> {
+    let mut sources = ShardSource::parse_all(server, handle, sources);
+    let now = server.now();
+    sources.sort_by_cached_key(|source| server.siblings.is_avoided(source.holder.server, now));
+    for source in sources {
+        match source.read_description(server, hash).await {
+            Ok(description) => return Ok(Arc::new(description)),
+            Err(error) => tracing::debug!(shard = %source.shard, %error, "could not read a description"),
         }
-        Err(Error::NoReplica { handle })
     }
+    Err(Error::NoReplica { handle })
 }

@@ -11,65 +11,64 @@ use gfs_proto::{Error, Result, pb};
 use super::budget::{Budget, GIVE_WAY_FOR, Priority};
 use super::messages::summarize;
 use crate::codec::{Describer, Description, Source};
+use crate::requests::coded_read::read_own_piece;
 use crate::requests::grant::{parse_chunk_handle, parse_version};
 use crate::state::server::Chunkserver;
 
-impl Chunkserver {
-    pub(super) async fn describe_chunk(
-        &self,
-        order: &pb::DescribeChunkRequest,
-        budget: &Budget,
-    ) -> Result<pb::DescribeChunkReply> {
-        self.check_order_and_note_term(order.head.clone())?;
-        let (handle, version) = (parse_chunk_handle(order.handle)?, parse_version(order.version)?);
-        let code = Code::new(order.data_shards, order.parity_shards)?;
-        let memory = budget.reserve(code, Priority::Background).await?;
-        let description = blocking(|| self.compute_description(handle, version, code, memory.step_bytes))?;
-        Ok(pb::DescribeChunkReply {
-            summary: Some(summarize(&description)),
-            description: description.encoded().clone(),
-        })
-    }
+pub(super) async fn describe_chunk(
+    server: &Chunkserver,
+    order: &pb::DescribeChunkRequest,
+    budget: &Budget,
+) -> Result<pb::DescribeChunkReply> {
+    server.check_order_and_note_term(order.head.clone())?;
+    let (handle, version) = (parse_chunk_handle(order.handle)?, parse_version(order.version)?);
+    let code = Code::new(order.data_shards, order.parity_shards)?;
+    let memory = budget.reserve(code, Priority::Background).await?;
+    let description = blocking(|| compute_description(server, handle, version, code, memory.step_bytes))?;
+    Ok(pb::DescribeChunkReply {
+        summary: Some(summarize(&description)),
+        description: description.encoded().clone(),
+    })
+}
 
-    /// Locks the replica only for moments, so a writer never waits for this. It makes this call fail instead.
-    fn compute_description(
-        &self,
-        handle: ChunkHandle,
-        version: ChunkVersion,
-        code: Code,
-        step_bytes: u32,
-    ) -> Result<Description> {
-        self.check_unchanged_since(handle, version)?;
-        let content = self.call_store(handle, || self.store.content(handle))?;
-        if content.requests.len() > CODED_REQUESTS_MAX {
-            let (size, limit) = (content.requests.len() as u64, CODED_REQUESTS_MAX as u64);
-            return Err(Error::TooLarge {
-                what: format!("the chunk can't be erasure coded yet: the list of recent writes to {handle}"),
-                size,
-                limit,
-            });
-        }
-        let mut describer = Describer::new(Source { handle, version, content }, code)
-            .map_err(Error::bad_argument)?
-            .with_pause(std::thread::yield_now);
-        let began = self.now();
-        while let Some(ranges) = describer.next_stripe(step_bytes / BLOCK_BYTES) {
-            if self.now().since(began) >= GIVE_WAY_FOR {
-                describer = describer.with_pause(|| ());
-            }
-            let read = |range: Range<u32>| self.read_own_piece(handle, range);
-            let stripe = ranges.into_iter().map(read).collect::<Result<Vec<_>>>()?;
-            self.check_unchanged_since(handle, version)?;
-            describer.add_stripe(&stripe.iter().map(|bytes| &bytes[..]).collect::<Vec<_>>())?;
-        }
-        Ok(describer.finish()?)
+/// Locks the replica only for moments, so a writer never waits for this. It makes this call fail instead.
+fn compute_description(
+    server: &Chunkserver,
+    handle: ChunkHandle,
+    version: ChunkVersion,
+    code: Code,
+    step_bytes: u32,
+) -> Result<Description> {
+    check_unchanged_since(server, handle, version)?;
+    let content = server.call_store(handle, || server.store.content(handle))?;
+    if content.requests.len() > CODED_REQUESTS_MAX {
+        let (size, limit) = (content.requests.len() as u64, CODED_REQUESTS_MAX as u64);
+        return Err(Error::TooLarge {
+            what: format!("the chunk can't be erasure coded yet: the list of recent writes to {handle}"),
+            size,
+            limit,
+        });
     }
+    let mut describer = Describer::new(Source { handle, version, content }, code)
+        .map_err(Error::bad_argument)?
+        .with_pause(std::thread::yield_now);
+    let began = server.now();
+    while let Some(ranges) = describer.next_stripe(step_bytes / BLOCK_BYTES) {
+        if server.now().since(began) >= GIVE_WAY_FOR {
+            describer = describer.with_pause(|| ());
+        }
+        let read = |range: Range<u32>| read_own_piece(server, handle, range);
+        let stripe = ranges.into_iter().map(read).collect::<Result<Vec<_>>>()?;
+        check_unchanged_since(server, handle, version)?;
+        describer.add_stripe(&stripe.iter().map(|bytes| &bytes[..]).collect::<Vec<_>>())?;
+    }
+    Ok(describer.finish()?)
+}
 
-    /// Checks that the replica has exactly the content that it adopted at this version.
-    fn check_unchanged_since(&self, handle: ChunkHandle, version: ChunkVersion) -> Result<()> {
-        let chunk = self.chunk_for_request(handle)?;
-        let held = chunk.with_state(|state| state.replica(handle)?.summary_if_version_matches(version))?;
-        let is_unchanged = !held.partial && held.adopted == version && held.end.serial == Serial::default();
-        if is_unchanged { Ok(()) } else { Err(Error::NotValidated { handle, damaged: false }) }
-    }
+/// Checks that the replica has exactly the content that it adopted at this version.
+fn check_unchanged_since(server: &Chunkserver, handle: ChunkHandle, version: ChunkVersion) -> Result<()> {
+    let chunk = server.chunk_for_request(handle)?;
+    let held = chunk.with_state(|state| state.replica(handle)?.summary_if_version_matches(version))?;
+    let is_unchanged = !held.partial && held.adopted == version && held.end.serial == Serial::default();
+    if is_unchanged { Ok(()) } else { Err(Error::NotValidated { handle, damaged: false }) }
 }

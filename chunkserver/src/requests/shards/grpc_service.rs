@@ -12,6 +12,11 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
 use super::budget::Budget;
+use super::decode::decode_chunk;
+use super::describe::describe_chunk;
+use super::inspect::inspect_shard;
+use super::make::make_shard;
+use super::name::name_shards;
 use crate::data::PushBuffer;
 use crate::state::groups::Groups;
 
@@ -57,7 +62,7 @@ impl Shards for ShardService {
         let order = request.into_inner();
         let server = self.groups.for_order(order.handle)?.clone();
         let budget = self.budget.clone();
-        self.run_order(order.handle, Box::pin(async move { server.describe_chunk(&order, &budget).await }))
+        self.run_order(order.handle, Box::pin(async move { describe_chunk(&server, &order, &budget).await }))
             .await
     }
 
@@ -67,7 +72,7 @@ impl Shards for ShardService {
         let budget = self.budget.clone();
         let handle = order.handle;
         let work = async move {
-            Ok(pb::MakeShardReply { stored_length: server.make_shard(&order, &budget).await? })
+            Ok(pb::MakeShardReply { stored_length: make_shard(&server, &order, &budget).await? })
         };
         self.run_order(handle, Box::pin(work)).await
     }
@@ -75,7 +80,7 @@ impl Shards for ShardService {
     async fn name_shards(&self, request: Request<pb::NameShardsRequest>) -> Reply<pb::NameShardsReply> {
         let order = request.into_inner();
         let server = self.groups.for_order(order.handle)?.clone();
-        self.run_order(order.handle, Box::pin(async move { blocking(|| server.name_shards(&order)) })).await
+        self.run_order(order.handle, Box::pin(async move { blocking(|| name_shards(&server, &order)) })).await
     }
 
     async fn decode_chunk(&self, request: Request<pb::DecodeChunkRequest>) -> Reply<pb::DecodeChunkReply> {
@@ -84,7 +89,7 @@ impl Shards for ShardService {
         let budget = self.budget.clone();
         let handle = order.handle;
         let work =
-            async move { Ok(pb::DecodeChunkReply { length: server.decode_chunk(&order, &budget).await? }) };
+            async move { Ok(pb::DecodeChunkReply { length: decode_chunk(&server, &order, &budget).await? }) };
         self.run_order(handle, Box::pin(work)).await
     }
 
@@ -94,7 +99,8 @@ impl Shards for ShardService {
     ) -> Reply<pb::ReadDescriptionReply> {
         let order = request.into_inner();
         let server = self.groups.for_order(order.handle)?.clone();
-        self.run_order(order.handle, Box::pin(async move { blocking(|| server.inspect_shard(&order)) })).await
+        self.run_order(order.handle, Box::pin(async move { blocking(|| inspect_shard(&server, &order)) }))
+            .await
     }
 }
 

@@ -17,7 +17,7 @@ use gfs_proto::{Error, Result, pb};
 
 use super::budget::{GIVE_WAY_FOR, Memory};
 use crate::codec::{Coder, Description, ShardVerifier};
-use crate::requests::coded_read::ShardReader;
+use crate::requests::coded_read::{ShardReader, read_own_piece};
 use crate::state::repair_throttle::Throttle;
 use crate::state::server::Chunkserver;
 use crate::store::SyncedPiece;
@@ -196,7 +196,7 @@ impl Transfer<'_> {
             source.server.as_ref().ok_or_else(|| Error::bad_argument("the erasure-coding request does not name the chunkserver to read the data from; this is a bug in the sender"))?;
         let (holder, handle) = (Peer::from(holder), self.description.handle());
         if holder.server == self.server.own_id() {
-            return self.server.read_own_piece(handle, range);
+            return read_own_piece(self.server, handle, range);
         }
         let version = self.description.source_version();
         let range = link::Range { handle, version, offset: range.start, length: range.end - range.start };
