@@ -45,6 +45,8 @@ use service::Service;
 /// File descriptors reserved for everything but connections.
 const DESCRIPTORS_KEPT: usize = 896;
 
+type StartedNode = (Node, Arc<Access>, Environment);
+
 /// Runs one master or shadow on `listener` until `stop`. After a disk error that may pass, it opens its stores again.
 #[gfs_proto::boxed]
 pub async fn run(
@@ -58,17 +60,17 @@ pub async fn run(
         () = stop.cancelled() => return Ok(()),
     };
     let dir = config.dir.clone();
-    let run_once = |listener| {
+    let run = |listener| {
         let (config, start_mode, environment, stop) =
             (config.clone(), &start_mode, environment.clone(), stop.clone());
         Box::pin(async move {
             let mut has_started = false;
             let result =
-                run_node(config, start_mode, environment, listener, stop, |_| has_started = true).await;
+                run_once(config, start_mode, environment, listener, stop, |_| has_started = true).await;
             reopen::Ended { result, has_started }
         })
     };
-    reopen::run_and_reopen(&dir, listener, &environment, &stop, run_once).await
+    reopen::run_and_reopen(&dir, listener, &environment, &stop, run).await
 }
 
 /// Creates a cluster and the data directory of its first master, without serving. `listener` must listen on that
@@ -86,7 +88,8 @@ pub async fn create(
         )));
     }
     let (config, start_mode) = check_and_make_node_config(config, &environment, &mut *listener).await?;
-    let (node, _, _) = start_node(config, &start_mode, &environment).await?;
+    let (node, _, _) =
+        start_node(config, &start_mode, &environment).await.map_err(|failure| failure.error)?;
     node.shutdown().await;
     Ok(node.cluster())
 }
@@ -173,6 +176,17 @@ pub async fn run_node(
     stop: CancellationToken,
     started: impl FnOnce(&Node),
 ) -> Result<()> {
+    run_once(config, start_mode, environment, listener, stop, started).await.map_err(|failure| failure.error)
+}
+
+async fn run_once(
+    config: NodeConfig,
+    start_mode: &StartMode,
+    environment: Environment,
+    listener: Box<dyn Listener>,
+    stop: CancellationToken,
+    started: impl FnOnce(&Node),
+) -> Result<(), raft::NodeFailure> {
     let connections_max = config.connections_max;
     let invitations = Invitations { config: config.access.clone(), plain: environment.clone() };
     let (node, access, environment) = tokio::select! {
@@ -184,6 +198,10 @@ pub async fn run_node(
     access.warn_if_open();
     let ended =
         serve_boxed(&node, &access, &environment, listener, connections_max, invitations, &stop).await;
+    let ended = ended.map_err(|error| match node.failure_kind() {
+        Some(kind) => raft::NodeFailure { error, kind },
+        None => error.into(),
+    });
     node.shutdown().await;
     if let Some(audit) = access.audit.get() {
         audit.flush().await;
@@ -207,14 +225,18 @@ fn start_node<'a>(
     config: NodeConfig,
     start_mode: &'a StartMode,
     environment: &'a Environment,
-) -> BoxFuture<'a, Result<(Node, Arc<Access>, Environment)>> {
+) -> BoxFuture<'a, Result<StartedNode, raft::NodeFailure>> {
     Box::pin(async move {
         let dir = config.dir.clone();
         let audit = config.audit.clone();
         let gate = access::open_gate(&config, start_mode, environment).await?;
         let net = gate.net_for_the_log(environment.net.clone());
-        let node =
-            Node::start(config, start_mode, &Environment { net: net.clone(), ..environment.clone() }).await?;
+        let node = Node::start_or_explain(
+            config,
+            start_mode,
+            &Environment { net: net.clone(), ..environment.clone() },
+        )
+        .await?;
         let environment = Environment {
             net: gate.net(environment.net.clone()),
             clock: node.clock(),

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use gfs_proto::net::Listener;
 use gfs_proto::{Environment, Error, Result};
-use gfs_raft::StoreFailure;
-use gfs_raft::identity;
+use gfs_raft::{NodeFailure, StoreFailure, identity};
 use tokio_util::sync::CancellationToken;
 
 /// Pause before each attempt. The port is closed meanwhile, so that callers turn to the other masters at once.
@@ -16,7 +15,7 @@ const ATTEMPTS_PER_REMINDER: u64 = 30;
 
 /// How one run of a master has ended.
 pub(crate) struct Ended {
-    pub(crate) result: Result<()>,
+    pub(crate) result: Result<(), NodeFailure>,
     /// Whether the master had opened its stores.
     pub(crate) has_started: bool,
 }
@@ -33,12 +32,12 @@ pub(crate) async fn run_and_reopen<F: Future<Output = Ended>>(
     let address = listener.local_address().map_err(Error::unavailable)?.to_string();
     let mut ended = run_once(listener).await;
     if !ended.has_started {
-        return ended.result;
+        return ended.result.map_err(|failure| failure.error);
     }
     let mut failed_attempts = 0;
     loop {
-        let Err(error) = ended.result else { return Ok(()) };
-        match (StoreFailure::of(&error.to_string()), ended.has_started) {
+        let Err(NodeFailure { error, kind }) = ended.result else { return Ok(()) };
+        match (kind, ended.has_started) {
             (StoreFailure::Access, true) => {
                 failed_attempts = 0;
                 tracing::warn!(%error, "closed the log and the state after a disk error: opening them again");
@@ -59,7 +58,7 @@ pub(crate) async fn run_and_reopen<F: Future<Output = Ended>>(
         }
         ended = match listen_again(dir, &address, environment).await {
             Ok(listener) => run_once(listener).await,
-            Err(error) => Ended { result: Err(error), has_started: false },
+            Err(error) => Ended { result: Err(error.into()), has_started: false },
         };
     }
 }

@@ -60,7 +60,7 @@ pub use new_volume::announce_address;
 pub use node::Node;
 pub use scale::ScaleThresholds;
 pub use service::RaftService;
-pub use storage::failure::StoreFailure;
+pub use storage::failure::{NodeFailure, StoreFailure};
 pub use storage::store::{ReadView, SpoiledPlace};
 pub use term_scope::within_term;
 #[cfg(test)]

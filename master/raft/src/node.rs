@@ -28,19 +28,17 @@ use super::reports::cluster_version::{self, VersionReport, VersionReports};
 use super::reports::disk_space::FreeSpace;
 use super::scale::ScaleThresholds;
 use super::service::RaftService;
-use super::start;
-use super::storage::failure::with_next_step;
-use super::storage::log;
+use super::storage::failure::{NodeFailure, StoreError};
 use super::storage::poison::Poison;
 use super::storage::state_machine::Notifiers;
 use super::storage::store::{ReadView, StateStore};
-use super::storage::types;
 use super::storage::types::{EncodedProposal, LogLeader, Metrics, Raft, TypeConfig};
+use super::storage::{log, types};
 use super::term_scope::bound_term;
 use super::timers::LeaderContact;
 use super::transport::network::Network;
 use super::transport::shared_rounds::RequestCoalescer;
-use super::{ChangedChunks, Leadership, Member, NodeConfig, ReadIndex, StartMode};
+use super::{ChangedChunks, Leadership, Member, NodeConfig, ReadIndex, StartMode, start};
 use crate::identity::DataDir;
 
 const LOG_TARGET: &str = "gfs_master::raft::node";
@@ -90,7 +88,7 @@ pub(super) struct NodeInner {
 
 impl NodeInner {
     /// See [`Node::until_failed`].
-    pub(super) async fn until_failed(&self) -> Error {
+    pub(super) async fn until_failed(&self) -> NodeFailure {
         // Watch `server_metrics`, which closes when openraft stops, and otherwise changes only with the leader or the
         // members. `metrics` changes several times per commit, and would wake the caller each time.
         let mut changes = self.raft.server_metrics();
@@ -101,13 +99,14 @@ impl NodeInner {
                 Ok(()) | Err(_) => "raft has stopped".to_owned(),
             }
         };
-        let what = tokio::select! {
-            what = self.log_poison.until_failed() => what,
-            what = self.store.poison.until_failed() => what,
-            what = fatal => what,
-            () = self.members.removed_before_start.cancelled() => return self.data_dir.removed_member_error(),
+        let error = tokio::select! {
+            biased;
+            error = self.log_poison.until_failed() => error,
+            error = self.store.poison.until_failed() => error,
+            what = fatal => StoreError::of(&std::io::Error::other(what)),
+            () = self.members.removed_before_start.cancelled() => return self.data_dir.removed_member_error().into(),
         };
-        Error::unavailable(format!("this master has failed: {}", with_next_step(&what, self.data_dir.dir())))
+        error.with_context("this master has failed").into_node_failure(self.data_dir.dir())
     }
 }
 
@@ -213,8 +212,16 @@ impl Node {
         start_mode: &StartMode,
         environment: &Environment,
     ) -> Result<Self> {
-        let inner = start::start(config, start_mode, environment).await?;
-        Ok(Self { inner: Arc::new(inner) })
+        Self::start_or_explain(config, start_mode, environment).await.map_err(|failure| failure.error)
+    }
+
+    /// Like [`Self::start`], but also tells the kind of a failure.
+    pub async fn start_or_explain(
+        config: NodeConfig,
+        mode: &StartMode,
+        environment: &Environment,
+    ) -> Result<Self, NodeFailure> {
+        Ok(Self { inner: Arc::new(start::start(config, mode, environment).await?) })
     }
 
     pub fn id(&self) -> MasterId {
@@ -560,7 +567,12 @@ impl Node {
     /// Waits until the node has failed permanently, for example after a disk error. The process must then exit.
     #[gfs_proto::boxed]
     pub async fn until_failed(&self) -> Error {
-        self.inner.until_failed().await
+        self.inner.until_failed().await.error
+    }
+
+    /// The kind of the failure that has stopped this node, if any.
+    pub fn failure_kind(&self) -> Option<super::StoreFailure> {
+        futures::FutureExt::now_or_never(self.inner.until_failed()).map(|failure| failure.kind)
     }
 
     /// Hands over leadership if this node has it, stops, and closes the log. The state is closed when the

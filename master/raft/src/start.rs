@@ -28,16 +28,14 @@ use super::cancel_safe::cancel_safe;
 use super::catch_up::CatchUp;
 use super::disk_watch::DiskWatch;
 use super::failover::Succession;
-use super::id_skip;
 use super::membership::{Members, list_members};
-use super::new_volume;
 use super::node::{self, NodeInner, propose};
 use super::reports::clock::{GroupClock, voter_source};
 use super::reports::cluster_version::{BEFORE_FILES, OwnReleaseAndVersionLimit, VersionReports};
 use super::reports::disk_space;
 use super::reports::disk_space::{FreeSpace, OwnDisk};
 use super::reports::safe_ids::IdSkipState;
-use super::storage::failure::with_next_step;
+use super::storage::failure::{NodeFailure, StoreError};
 use super::storage::log::{FirstEntryDelay, LogStore, is_lost_log};
 use super::storage::state_machine::{Notifiers, StateMachine};
 use super::storage::store::{self, StateStore};
@@ -46,7 +44,7 @@ use super::timers::{LeaderContact, drive_timers};
 use super::transport::confirmation::SUCCESSOR_WAIT;
 use super::transport::network::{ClientFactory, Network};
 use super::transport::shared_rounds::RequestCoalescer;
-use super::{BootstrapConfig, Leadership, NodeConfig, StartMode, tasks};
+use super::{BootstrapConfig, Leadership, NodeConfig, StartMode, id_skip, new_volume, tasks};
 use crate::identity::{DataDir, MemberIdentity};
 
 const LOG_TARGET: &str = "gfs_master::raft::start";
@@ -116,9 +114,9 @@ fn open_stores(
     member: MemberIdentity,
     cache_bytes: usize,
     workers: &Workers,
-) -> Result<Stores> {
+) -> Result<Stores, NodeFailure> {
     // Delete unfinished directories first: they may occupy the last free space, and RocksDB needs some to open.
-    let failed = |error: io::Error| Error::unavailable(with_next_step(&error.to_string(), data_dir.dir()));
+    let failed = |error: io::Error| StoreError::of(&error).into_node_failure(data_dir.dir());
     store::delete_leftover_directories(&data_dir.state_dir()).map_err(failed)?;
     let owner = log_owner(member, data_dir.uuid());
     // Guard emptied_log: a member without its log has forgotten its votes and the entries it acknowledged.
@@ -128,12 +126,14 @@ fn open_stores(
         LogStore::open(&data_dir.log_dir(), &owner, workers)
     };
     let log =
-        log.map_err(|error| if is_lost_log(&error) { data_dir.lost_log_error() } else { failed(error) })?;
+        log.map_err(
+            |error| if is_lost_log(&error) { data_dir.lost_log_error().into() } else { failed(error) },
+        )?;
     let state = StateStore::open(&data_dir.state_dir(), cache_bytes, workers).map_err(failed)?;
     log.check_tables().and_then(|()| state.check_tables()).map_err(failed)?;
     let level = read::cluster_level(&state.view());
     state.poison.check().map_err(failed)?;
-    check_cluster_version_is_known(level?).map_err(Error::bad_argument)?;
+    check_cluster_version_is_known(level.map_err(Error::from)?).map_err(Error::bad_argument)?;
     let (applied, _) = state.last_applied();
     // After a power cut, the state may be ahead of the log: this node can apply committed entries before it
     // has synced them to its own log. openraft then purges the log up to the last applied entry, so a
@@ -154,7 +154,7 @@ pub(super) async fn start(
     config: NodeConfig,
     start_mode: &StartMode,
     environment: &Environment,
-) -> Result<NodeInner> {
+) -> Result<NodeInner, NodeFailure> {
     let dir = config.dir.clone();
     let random = environment.random.clone();
     let address = config.address.clone();
@@ -203,12 +203,14 @@ pub(super) async fn start(
             (_, None) if Group::ROOT.owns(member.id.raw()) => {
                 return Err(Error::bad_argument(
                     "the bootstrap of this cluster was interrupted: start with --bootstrap again",
-                ));
+                )
+                .into());
             }
             (_, None) => {
                 return Err(Error::bad_argument(
                     "the creation of this volume was interrupted: run `gfs master create --volume` again",
-                ));
+                )
+                .into());
             }
         };
         tokio::select! {
@@ -262,7 +264,7 @@ async fn start_raft(
     start_mode: &StartMode,
     stores: Stores,
     environment: &Environment,
-) -> Result<NodeInner> {
+) -> Result<NodeInner, NodeFailure> {
     let Stores { data_dir, member, mut log, state } = stores;
     let MemberIdentity { cluster, id } = member;
     drop_superseded_tail(&mut log, state.last_applied().0).await.map_err(Error::unavailable)?;
@@ -281,7 +283,11 @@ async fn start_raft(
     let machine = StateMachine::new(state.clone(), notifiers.clone(), environment.workers.clone());
     let raft: Raft = openraft::Raft::new(id.raw(), settings, ClientFactory(network.clone()), log, machine)
         .await
-        .map_err(|error| Error::unavailable(with_next_step(&error.to_string(), data_dir.dir())))?;
+        .map_err(|error| {
+            let poisoned = log_poison.check().and(state.poison.check()).err();
+            StoreError::of(&poisoned.unwrap_or_else(|| io::Error::other(error)))
+                .into_node_failure(data_dir.dir())
+        })?;
     let stop = CancellationToken::new();
     let (sender, leadership) = watch::channel(Leadership::default());
     let clock = Arc::new(GroupClock::new(environment.clock.clone(), id, voter_source(raft.clone())));

@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::activity::DiskActivity;
 use super::codec::{self, EntryRow, LogIdRow, VoteRow};
-use super::failure::StoreFailure;
+use super::failure::{StoreFailure, damaged_log_error};
 use super::poison::Poison;
 use super::store::{column_family, preallocate_less_in_simulation};
 use super::table_check::check_tables;
@@ -195,14 +195,6 @@ fn open_db(dir: &Path, options: &Options) -> io::Result<DB> {
         let is_damaged = StoreFailure::of(error.as_ref()) == StoreFailure::Damage;
         if is_damaged { damaged_log_error(error) } else { io::Error::other(error) }
     })
-}
-
-/// The error for a log that has lost synced entries, and perhaps votes.
-fn damaged_log_error(what: impl std::fmt::Display) -> io::Error {
-    codec::invalid_data(&format!(
-        "{what}: acknowledged changes are lost here, in this master's copy of the log. Check the disk, and start this master with an empty directory and --join \
-         (not --bootstrap); if no other master is left, restore a backup"
-    ))
 }
 
 impl LogStore {

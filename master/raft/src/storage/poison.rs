@@ -6,9 +6,11 @@ use std::sync::OnceLock;
 
 use tokio::sync::watch;
 
-use super::failure::StoreFailure;
+use super::failure::{StoreError, StoreFailure};
 
 const LOG_TARGET: &str = "gfs_master::raft::storage::poison";
+
+type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 struct PanicGuard<'a>(&'a Poison);
 
@@ -23,35 +25,34 @@ impl Drop for PanicGuard<'_> {
 /// The first failure of a store, if there was one.
 #[derive(Debug, Default)]
 pub(crate) struct Poison {
-    first: OnceLock<String>,
+    first: OnceLock<StoreError>,
     failed: watch::Sender<bool>,
 }
 
 impl Poison {
     /// Records a failure; only the first one is kept.
-    pub(crate) fn record_failure(&self, error: impl std::fmt::Display) -> io::Error {
-        if self.first.set(error.to_string()).is_ok() {
-            let next = match StoreFailure::of(&error.to_string()) {
+    pub(crate) fn record_failure(&self, error: impl Into<AnyError>) -> io::Error {
+        let error = StoreError::of(&*error.into());
+        if self.first.set(error.clone()).is_ok() {
+            let next = match error.kind {
                 StoreFailure::Access => "opening them again",
                 StoreFailure::Write | StoreFailure::Damage | StoreFailure::Other => "stopping this master",
             };
             tracing::error!(target: LOG_TARGET, %error, "can't use this master's log or state any more: {next}");
             self.failed.send_replace(true);
         }
-        io::Error::other(error.to_string())
+        io::Error::other(error)
     }
 
-    pub(crate) fn record_if_error<T, E: std::fmt::Display>(&self, result: Result<T, E>) -> io::Result<T> {
+    pub(crate) fn record_if_error<T>(&self, result: Result<T, impl Into<AnyError>>) -> io::Result<T> {
         result.map_err(|error| self.record_failure(error))
     }
 
     pub(crate) fn check(&self) -> io::Result<()> {
-        match self.first.get() {
-            None => Ok(()),
-            Some(first) => {
-                Err(io::Error::other(format!("this master's database has stopped after a failure: {first}")))
-            }
-        }
+        let stopped = |first: &StoreError| {
+            first.clone().with_context("this master's database has stopped after a failure")
+        };
+        self.first.get().map_or(Ok(()), |first| Err(io::Error::other(stopped(first))))
     }
 
     /// Until the returned guard is dropped, a panic of this thread is recorded as a failure. Otherwise the
@@ -60,12 +61,8 @@ impl Poison {
         PanicGuard(self)
     }
 
-    pub(crate) async fn until_failed(&self) -> String {
-        let mut failed = self.failed.subscribe();
-        // An error means that the store was dropped, so no failure can follow: wait forever.
-        if failed.wait_for(|failed| *failed).await.is_err() {
-            std::future::pending::<()>().await;
-        }
-        self.first.get().cloned().unwrap_or_default()
+    pub(crate) async fn until_failed(&self) -> StoreError {
+        self.failed.subscribe().wait_for(|failed| *failed).await.ok();
+        self.first.wait().clone()
     }
 }

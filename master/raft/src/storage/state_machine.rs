@@ -18,6 +18,7 @@ use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
 use super::event_bells::EventBells;
+use super::failure::damage_error;
 use super::store::{CheckpointHandle, DirectView, StateStore};
 use super::types::{ApplyResult, EncodedProposal, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::ChangedChunks;
@@ -190,9 +191,9 @@ impl StateMachine {
         }
         let outcome = state::apply(overlay, index, &proposal);
         if outcome.is_damaged() {
-            return Err(poison.record_failure(format!(
+            return Err(poison.record_failure(damage_error(format!(
                 "can't apply log entry {index} ({proposal}): the state is damaged in this master's database"
-            )));
+            ))));
         }
         assert!(outcome.reply.is_ok() || outcome.touched.is_empty(), "a refused command changed a chunk");
         Ok((proposal.command, outcome))
@@ -243,10 +244,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let store = self.store.clone();
         let wanted = meta.clone();
         let install = move || store.install(&wanted, &snapshot);
-        self.workers.run(install).await.map_err(io::Error::other)??;
-        let level =
-            read::cluster_level(&self.store.view()).map_err(|why| self.store.poison.record_failure(why))?;
-        check_cluster_version_is_known(level).map_err(|why| self.store.poison.record_failure(why))?;
+        self.store.poison.record_if_error(self.workers.run(install).await.map_err(io::Error::other)?)?;
+        let level = read::cluster_level(&self.store.view()).map_err(|why| why.to_string());
+        self.store.poison.record_if_error(level.and_then(check_cluster_version_is_known))?;
         let index = index_of(meta.last_log_id);
         self.notifiers.announce_changed_chunks(ChangedChunks::Everything(index));
         self.notifiers.applied.send_replace(index);
@@ -270,7 +270,9 @@ impl RaftSnapshotBuilder<TypeConfig> for CheckpointBuilder {
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let store = self.0.clone();
-        let handle = self.1.run(move || store.build_checkpoint()).await.map_err(io::Error::other)??;
+        let built = self.1.run(move || store.build_checkpoint()).await.map_err(io::Error::other)?;
+        // openraft would pass on only the text of the error.
+        let handle = self.0.poison.record_if_error(built)?;
         tracing::info!(target: LOG_TARGET, checkpoint = ?handle, "checkpoint built");
         Ok(to_raft_snapshot(handle))
     }

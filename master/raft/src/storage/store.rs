@@ -31,6 +31,7 @@ use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DB, DBCompressio
 
 use super::activity::DiskActivity;
 use super::codec::{self, LogIdRow, StoredMembershipRow};
+use super::failure::damage_error;
 use super::poison::Poison;
 use super::table_check::check_tables;
 use super::types::{LogId, SnapshotMeta, StoredMembership};
@@ -263,9 +264,8 @@ fn open_db(path: &Path, open: Open, cache: &Cache, workers: &Workers) -> io::Res
 
 /// Looks up a column family. Fails only if the database is damaged.
 pub(crate) fn column_family<'a>(db: &'a DB, name: &str) -> io::Result<&'a rocksdb::ColumnFamily> {
-    db.cf_handle(name).ok_or_else(|| {
-        codec::invalid_data(&format!("the database is damaged: it lacks the column family {name}"))
-    })
+    db.cf_handle(name)
+        .ok_or_else(|| damage_error(format!("the database is damaged: it lacks the column family {name}")))
 }
 
 /// The last applied entry and the membership that a database contains.
@@ -290,7 +290,7 @@ pub(crate) fn current_live_directory(dir: &Path) -> io::Result<Option<String>> {
         return Ok(Some(name));
     }
     let dir = dir.display();
-    Err(codec::invalid_data(&format!(
+    Err(damage_error(format!(
         "{dir}/CURRENT is damaged: it names the database directory {name:?}, which does not exist"
     )))
 }

@@ -6,7 +6,7 @@ use std::io;
 
 use rocksdb::{DB, ReadOptions};
 
-use super::codec::invalid_data;
+use super::failure::damage_error;
 use super::store::column_family;
 
 /// Larger databases are not read, because that would delay each start. The self-checks read the state later.
@@ -21,7 +21,7 @@ pub(crate) fn check_tables(db: &DB) -> io::Result<()> {
         let length = std::fs::metadata(&path).map_or(file.size as u64, |found| found.len());
         if length != file.size as u64 {
             let path = path.display();
-            return Err(invalid_data(&format!(
+            return Err(damage_error(format!(
                 "{path} is damaged: it has {length} bytes instead of {}",
                 file.size
             )));

@@ -14,6 +14,7 @@ use rocksdb::{DBRawIterator, ReadOptions};
 use super::tail::next_index;
 use super::{ENTRIES, SharedLog, column_family};
 use crate::storage::codec::{self, EntryRow};
+use crate::storage::failure::damage_error;
 use crate::storage::types::{Entry, TypeConfig, Vote};
 
 /// Maximum size of the entries in one message, or in one piece of a long read. A single entry may be larger.
@@ -108,7 +109,7 @@ impl LogReader {
     /// Stops this master: without one of its entries, its log can't be used.
     fn fail_on_missing_entry(&self, index: u64) -> io::Error {
         let what = format!("the log lacks entry {index}, although later ones are there");
-        self.shared.poison.record_failure(what)
+        self.shared.poison.record_failure(damage_error(what))
     }
 }
 

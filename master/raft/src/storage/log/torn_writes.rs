@@ -21,8 +21,7 @@ use std::path::{Path, PathBuf};
 
 use gfs_proto::files::none_if_absent;
 
-use super::damaged_log_error;
-use crate::storage::failure::sync_file;
+use crate::storage::failure::{damaged_log_error, sync_file};
 
 const LOG_TARGET: &str = "gfs_master::raft::storage::log::torn_writes";
 

@@ -53,7 +53,10 @@ impl ReadView {
 }
 
 /// Returns the value that was read. If the read has failed, records the failure and returns `None`.
-fn value_or_poison<T, E: std::fmt::Display>(result: Result<T, E>, poison: &Poison) -> Option<T> {
+fn value_or_poison<T, E: std::error::Error + Send + Sync + 'static>(
+    result: Result<T, E>,
+    poison: &Poison,
+) -> Option<T> {
     poison.record_if_error(result).ok()
 }
 
