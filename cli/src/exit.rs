@@ -85,7 +85,7 @@ pub(crate) fn error_with_advice(code: u8, what: impl Display, step: impl Into<St
 #[error("interrupted")]
 pub(crate) struct Interrupted;
 
-/// The command of `gfs lock` has failed. It has printed its own error.
+/// A child process has failed, such as the command of `gfs lock`. It has printed its own error.
 #[derive(Debug, thiserror::Error)]
 #[error("the command has exited with code {code}")]
 pub(crate) struct CommandFailed {

@@ -29,8 +29,6 @@ const MACHINE_SETTINGS: &str = "/etc/gfs/client.toml";
 /// without them. This must be less than the 90 s after which systemd gives up on a mount.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
-/// Appended to the message "is mounted at" if no master answers yet.
-const NO_MASTER_YET: &str = "but no master answers yet: programs wait for one";
 
 pub(crate) async fn run(top: &TopSettings, args: args::Mount) -> Result<()> {
     let wanted = MountRequest::parse(&args)?;
@@ -94,7 +92,8 @@ async fn serve(session: &Session, wanted: &MountRequest) -> Result<()> {
         }
         mounted => mounted.map_err(unwrap_cluster_error)?,
     };
-    print_mounted(&format!("{directory} is mounted at {}", point.display()));
+    let line = format!("{directory} is mounted at {}", point.display());
+    print_mounted(if wanted.is_for_mount { "" } else { &line });
     let _serving = metrics.map(|port| port.serve(&mount));
     serve_then_save_and_unmount(mount, stop).await
 }
@@ -116,7 +115,10 @@ async fn serve_without_masters(settings: config::CommandSettings, wanted: MountR
     };
     let mount = Mount::start_unconnected(client, &directory, &point, &options, timeout).await;
     let mount = mount.map_err(unwrap_cluster_error)?;
-    print_mounted(&format!("{directory} is mounted at {}, {NO_MASTER_YET}", point.display()));
+    print_mounted(&format!(
+        "{directory} is mounted at {}, but no master answers yet: programs wait for one",
+        point.display()
+    ));
     let _serving = metrics.map(|port| port.serve(&mount));
     serve_then_save_and_unmount(mount, stop).await
 }

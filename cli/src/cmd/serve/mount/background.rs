@@ -51,7 +51,8 @@ pub(super) fn start_keeper() -> Result<()> {
     if let Some(output) = keeper.stdout.take() {
         BufReader::new(output).read_line(&mut first_line)?;
     }
-    if first_line.contains(super::NO_MASTER_YET) {
+    // An empty line says that the cluster is mounted; any other line says so with a warning.
+    if !first_line.trim().is_empty() {
         exit::print_to_stderr(&format!("gfs: {}", first_line.trim()));
     }
     if !first_line.is_empty() {
@@ -199,9 +200,12 @@ async fn next_line<T: AsyncRead + Unpin>(lines: &mut Lines<T>) -> Option<String>
     Some(String::from_utf8_lossy(&line).into_owned())
 }
 
+/// Passes on what the process has printed, and its exit code.
 fn mount_failed_error(status: ExitStatus, complaint: &str) -> anyhow::Error {
     let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::OTHER);
-    let (what, step) = complaint.split_once('\n').unwrap_or((complaint, ""));
-    let what = what.strip_prefix("gfs: ").unwrap_or(what);
-    error_with_advice(code, if what.is_empty() { "not mounted" } else { what }, step.trim())
+    if complaint.is_empty() {
+        return error_with_advice(code, "not mounted", "");
+    }
+    exit::print_to_stderr(complaint);
+    exit::CommandFailed { code }.into()
 }
