@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, EntryId};
+use gfs_proto::pacing::ExponentialBackoff;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
 use gfs_state::chunks::copy_on_write::is_read_only;
@@ -34,7 +35,7 @@ pub(crate) const STUCK_MAX: Duration = Duration::from_secs(60);
 
 /// How long writers wait for the cut of a large snapshot. If that is too short to revoke their leases, they go on for as long,
 /// and the next attempt gets twice the time.
-const CUT_WAIT: Duration = Duration::from_millis(700);
+const CUT_WAIT: ExponentialBackoff = ExponentialBackoff::new(Duration::from_millis(700), Duration::MAX);
 const CUT_ATTEMPTS: u32 = 5;
 /// With more leases in the source than this, they are revoked once while writers go on. Most of them are idle.
 const CUT_LEASES_MAX: usize = 128;
@@ -131,7 +132,7 @@ impl Snapshots {
             }
         };
         for attempt in 0..CUT_ATTEMPTS {
-            let wait = CUT_WAIT * (1 << attempt);
+            let wait = CUT_WAIT.pause_after(attempt);
             // Each directory that is moved into the source restarts the search, so the last attempt takes a single step.
             let limit = if attempt + 1 < CUT_ATTEMPTS { CUT_STEP_ROWS } else { u32::MAX };
             self.search_ahead(build.root).await?;
