@@ -21,8 +21,7 @@ use crate::replica::{
     HeartbeatAnswer, OrderedMutation, Participation, Replica, ReplicaSummary, Request, Step, StoredRequest,
 };
 use crate::requests::grant;
-use crate::store::Content;
-use crate::store::fuzz as store;
+use crate::store::{Content, fuzz as store};
 
 /// Memory limit of the target `disk`, which holds the undamaged disk images and a recovered disk.
 const DISK_BYTES_HELD: usize = 48 << 20;

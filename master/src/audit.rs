@@ -6,14 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use gfs_proto::Error;
-use gfs_proto::Retry;
 use gfs_proto::access::{Call, CallNotes, Caller};
 use gfs_proto::method::{Audited, Method};
-use gfs_proto::path::FilePath;
-use gfs_proto::path::PATH_BYTES_MAX;
+use gfs_proto::path::{FilePath, PATH_BYTES_MAX};
 use gfs_proto::time::{Clock, Moment, UnixMs};
 use gfs_proto::trace::{self, TraceId};
+use gfs_proto::{Error, Retry};
 use gfs_raft::AuditConfig;
 use parking_lot::Mutex;
 use serde::Serialize;

@@ -1,8 +1,7 @@
 //! Only replicas in use have a [`Chunk`]. It is made from the store at the first request, and dropped after some idle time,
 //! which the replica can't tell from a restart (docs/develop/decisions/0079).
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -2,10 +2,9 @@
 //! happened.
 
 use std::error::Error as StdError;
-use std::fmt;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use gfs_transport::outcome::Watch;
 use gfs_types::id::TraceId;

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_types::cache::BoundedCache;
-use gfs_types::id::EntryId;
-use gfs_types::id::ServerId;
+use gfs_types::id::{EntryId, ServerId};
 use gfs_types::limits::DRAFTS_MAX;
 use gfs_types::pb;
 use gfs_types::time::Moment;

@@ -12,7 +12,6 @@ use s3s::auth::{S3Auth, SecretKey};
 use s3s::path::S3Path;
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
-use crate::access_keys;
 use crate::auth::audit::Audit;
 use crate::auth::decision::Asked;
 use crate::auth::operations::Operation;
@@ -24,7 +23,7 @@ use crate::error::{bucket_exists, failed_with, no_such_key, to_s3_error};
 use crate::mapping::volumes;
 use crate::policy::actions::Action;
 use crate::policy::network::Network;
-use crate::unsupported_headers;
+use crate::{access_keys, unsupported_headers};
 
 /// How long a key is cached. A removed key is still accepted for this time.
 const KNOWN_FOR: Duration = Duration::from_secs(5);

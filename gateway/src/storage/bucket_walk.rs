@@ -12,10 +12,9 @@ use gfs_client::fs::{Attributes, Error, Result};
 use gfs_proto::path::{NAME_BYTES_MAX, Name};
 
 use crate::error::failed_with;
-use crate::mapping::empty_directories;
 use crate::mapping::object_paths::{ObjectAddress, is_hidden_name};
 use crate::mapping::stored_metadata::{CONTENT, DIRECTORY, DirectoryKind};
-use crate::mapping::symlinks;
+use crate::mapping::{empty_directories, symlinks};
 use crate::storage::file_permissions::Right;
 use crate::storage::object_store::ObjectStore;
 use crate::storage::rights::Rights;

@@ -10,8 +10,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use gfs_client::fs::{At, Attributes, Cause, Changes, EntryId, Error, Gfs, New, Usage};
-use gfs_client::fs::{VersionId, Versioning};
+use gfs_client::fs::{
+    At, Attributes, Cause, Changes, EntryId, Error, Gfs, New, Usage, VersionId, Versioning,
+};
 use gfs_proto::path::PATH_DEPTH_MAX;
 use s3s::{S3Result, s3_error};
 

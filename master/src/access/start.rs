@@ -11,8 +11,7 @@ use gfs_proto::id::Uuid;
 use gfs_proto::leader::MasterChannel;
 use gfs_proto::retry::Backoff;
 use gfs_proto::{Environment, Error, Result};
-use gfs_raft::identity;
-use gfs_raft::{NodeConfig, StartMode};
+use gfs_raft::{NodeConfig, StartMode, identity};
 use gfs_state::lookup::volumes::own_volume;
 
 use super::Access;

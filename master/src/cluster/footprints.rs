@@ -10,9 +10,8 @@ use gfs_proto::coding::{Layout, ShardHandle, usual_shard_bytes};
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::pb::Footprint;
 use gfs_proto::time::Moment;
-use gfs_state::Chunk;
-use gfs_state::View;
 use gfs_state::lookup::read;
+use gfs_state::{Chunk, View};
 
 use super::server_table::ServerTable;
 use super::{Cluster, Server};

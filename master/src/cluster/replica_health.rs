@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use gfs_plan::health::{Health, ReplicaState, judge_damaged, judge_health};
-use gfs_proto::blocks::BadBlocks;
-use gfs_proto::blocks::BlockSet;
+use gfs_proto::blocks::{BadBlocks, BlockSet};
 use gfs_proto::coding::ShardIndex;
 use gfs_proto::id::{ChunkVersion, ServerId};
 use gfs_proto::time::Moment;

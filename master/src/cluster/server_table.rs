@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use gfs_proto::id::ChunkHandle;
-use gfs_proto::id::Epoch;
-use gfs_proto::id::ServerId;
-use gfs_proto::id::Term;
+use gfs_proto::id::{ChunkHandle, Epoch, ServerId, Term};
 use gfs_proto::time::Moment;
 use gfs_state::Chunk;
 

@@ -10,8 +10,7 @@ use gfs_proto::time::{Moment, UnixMs};
 use gfs_state::lookup::deleted_chunks::is_only_in_trash;
 use gfs_state::{Chunk, View};
 
-use super::chunk_faults::LASTING;
-use super::chunk_faults::WEAK_MAX;
+use super::chunk_faults::{LASTING, WEAK_MAX};
 use super::handle_map::{Packable, PackedMap, PackedSet};
 use super::lease_cursor::LeaseKey;
 use super::server_table::ServerTable;

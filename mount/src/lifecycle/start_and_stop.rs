@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use fuser::{Config, Errno, MountOption, Notifier, Session, SessionACL};
 use futures::FutureExt;
-use futures::future::BoxFuture;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use gfs_client::Error;
 use gfs_client::fs::Gfs;
 use rustix::mount::MountFlags;

@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
-use gfs_proto::id::ChunkHandle;
-use gfs_proto::id::{ChunkVersion, Uuid};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, Uuid};
 use gfs_proto::random::Random;
 use gfs_proto::work::Workers;
 use parking_lot::{Mutex, RwLock};

@@ -12,11 +12,10 @@
 use std::io;
 use std::path::Path;
 
-use gfs_proto::fault;
 use gfs_proto::files::replace_file_in;
 use gfs_proto::id::{ClusterId, ServerId, Uuid};
-use gfs_proto::pb;
 use gfs_proto::volume::Volume;
+use gfs_proto::{fault, pb};
 use serde::{Deserialize, Serialize};
 
 use super::records::{

@@ -8,8 +8,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
 use gfs_proto::net::blocking;
 use gfs_proto::pb::MutationKind;
 
-use super::apply;
-use super::life_cycle;
+use super::{apply, life_cycle};
 use crate::store::disk::chunk::State;
 use crate::store::disk::free_space::Reservation;
 use crate::store::disk::pack::Occupant;

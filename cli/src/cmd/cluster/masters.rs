@@ -20,9 +20,8 @@ use crate::args::{
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::volumes;
 use crate::config;
-use crate::connection::master_certificate;
-use crate::connection::quorum_advice;
 use crate::connection::session::{Session, run_connected};
+use crate::connection::{master_certificate, quorum_advice};
 use crate::exit::{self, failed_with};
 use crate::files::remote_path::normalize_path;
 use crate::listeners::listen_as_server;

@@ -6,8 +6,7 @@ use anyhow::{Context, Result};
 use gfs_client::fs::{Durability, Gfs};
 use gfs_proto::standby::Freshness;
 use gfs_proto::text::{count_of, escape_controls, show_bytes};
-use gfs_proto::time::UnixMs;
-use gfs_proto::time::to_millis;
+use gfs_proto::time::{UnixMs, to_millis};
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 

@@ -1,10 +1,9 @@
 //! Streams that read a file.
 
-use std::fmt;
-use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::{fmt, io};
 
 use bytes::{Buf, Bytes};
 use futures::stream::{self, BoxStream, StreamExt};

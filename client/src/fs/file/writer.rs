@@ -1,10 +1,9 @@
 //! Streams that write a file.
 
-use std::fmt;
 use std::future::poll_fn;
-use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
+use std::{fmt, io};
 
 use bytes::Bytes;
 use gfs_transport::outcome::Watch;

@@ -11,8 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gfs_proto::id::{ClusterId, LogIndex, MasterId, Uuid};
-use gfs_proto::time::UnixMs;
-use gfs_proto::time::to_millis;
+use gfs_proto::time::{UnixMs, to_millis};
 use gfs_proto::work::Workers;
 use gfs_proto::{Environment, Error, Result};
 use gfs_state::admin::access;

@@ -5,9 +5,8 @@
 //! After that, a return to an older release is impossible. So during an upgrade an operator can make a master
 //! *hold* the version, which keeps it from rising.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use gfs_proto::files::{none_if_absent, replace_file};
 use gfs_proto::id::MasterId;

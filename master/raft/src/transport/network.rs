@@ -35,10 +35,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tonic::transport::Channel;
 
 use super::address_book::Addresses;
-use super::checkpoint_transfer;
 use super::confirmation::{Confirmation, Recency};
 use super::empty_appends::drop_redundant_empty_messages;
-use super::message;
 use super::message::{
     AppendBody, AppendReply, GoneBody, GoneReply, SnapshotReply, TransferBody, TransferReply, VoteBody,
     VoteReply,
@@ -46,6 +44,7 @@ use super::message::{
 use super::message_size::MessageSize;
 use super::refusals::RefusalWarnings;
 use super::spare_members::SpareMembers;
+use super::{checkpoint_transfer, message};
 use crate::identity::MemberIdentity;
 use crate::reports::apply_backlogs::ApplyBacklogs;
 use crate::reports::clock::GroupClock;

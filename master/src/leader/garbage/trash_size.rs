@@ -5,8 +5,7 @@ use gfs_proto::Result;
 use gfs_proto::id::EntryId;
 use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
-use gfs_state::lookup::read;
-use gfs_state::lookup::trash_index;
+use gfs_state::lookup::{read, trash_index};
 use gfs_state::schema::command::ATTRIBUTES_LEVEL;
 use parking_lot::Mutex;
 

@@ -30,9 +30,7 @@ use super::older_replicas::OlderReplicas;
 use super::options::{AvailableServers, GrantOptions, plan_grant};
 use super::restored_forms::command_for_newest_content;
 use super::step_batches::StepBatches;
-use crate::cluster::NewReplicas;
-use crate::cluster::Reign;
-use crate::cluster::corrupt_in_all;
+use crate::cluster::{NewReplicas, Reign, corrupt_in_all};
 use crate::leader::shared::cluster_version::check_cluster_version;
 use crate::leader::shared::context::Context;
 

@@ -21,8 +21,7 @@ use gfs_client::{
     SurveyedChunk,
 };
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
-use gfs_proto::text::count_of;
-use gfs_proto::text::{escape_controls, shell_quote};
+use gfs_proto::text::{count_of, escape_controls, shell_quote};
 use gfs_proto::volume::Group;
 use indicatif::ProgressBar;
 use serde::Serialize;

@@ -4,9 +4,8 @@
 use gfs_proto::id::{ChunkIndex, ClientId, RequestId};
 use gfs_state::lookup::read;
 
-use crate::leader::ClientRequest;
-use crate::leader::Truncation;
 use crate::leader::tests::*;
+use crate::leader::{ClientRequest, Truncation};
 
 /// Makes a client session and a file with one chunk. The chunk's primary says that it holds 10 bytes.
 async fn written() -> (Stage, ChunkHandle, ClientId) {
