@@ -57,7 +57,7 @@ impl DiskTask {
         let step = async {
             let done = root.environment.workers.run(move || work(&store, index)).await;
             self.groups.report_changed_conditions();
-            done?.map_err(|error| root.to_wire_error(&error))
+            done?.map_err(root.to_wire_error())
         };
         self.task.step(step).await
     }

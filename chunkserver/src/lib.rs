@@ -175,7 +175,7 @@ pub async fn run_with_store(
     groups.all().for_each(|server| drop(mark_commits_and_list_unknown(server)));
     let store = server.store.clone();
     let closed = environment.workers.run(move || store.close()).await?;
-    closed.map_err(|error| server.to_wire_error(&error))?;
+    closed.map_err(server.to_wire_error())?;
     registration.outcome()
 }
 

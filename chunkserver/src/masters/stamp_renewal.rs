@@ -24,7 +24,7 @@ const PERIOD: Duration = Duration::from_secs(10);
 pub(crate) async fn run_stamp_renewal(server: Arc<Chunkserver>, task: Task) {
     while task.pause(PERIOD).await {
         let renewing = server.clone();
-        let renew = move || renewing.store.renew_stamps().map_err(|error| renewing.to_wire_error(&error));
+        let renew = move || renewing.store.renew_stamps().map_err(renewing.to_wire_error());
         if let Some(renewed) = task.step(async { server.environment.workers.run(renew).await? }).await {
             server.shared.stamp_count.fetch_add(renewed.into(), Ordering::Relaxed);
         }
@@ -66,7 +66,7 @@ impl Groups {
                 Error::bad_argument("the master reported a data directory of this chunkserver as outdated, but gave an invalid id for it")
             })?;
             let chunks = blocking(|| self.root.store.mark_directory_outdated(uuid, stamp))
-                .map_err(|error| self.root.to_wire_error(&error))?;
+                .map_err(self.root.to_wire_error())?;
             tracing::warn!(
                 directory = %uuid,
                 replicas = chunks.len(),

@@ -122,7 +122,7 @@ impl VolumeKeeper {
                 self.failing_since = None;
                 return;
             }
-            Ok(Ok(Err(error))) => root.to_wire_error(&error),
+            Ok(Ok(Err(error))) => error.to_wire(root.own_id()),
             Ok(Err(error)) => error,
             Err(_) => Error::unavailable("a disk did not answer in time"),
         };

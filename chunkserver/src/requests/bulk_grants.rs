@@ -47,10 +47,7 @@ pub(crate) async fn take_part(
     let grants = parse_bulk_grants(server, &order.grants)?;
     let parts = match order.role() {
         pb::BulkRole::Base => {
-            let joiner = Uuid::from_slice(&order.joiner_uuid);
-            let joiner = joiner.ok_or_else(|| {
-                Error::bad_argument("the request contains a uuid that is not 16 bytes long")
-            })?;
+            let joiner = super::grant::parse_uuid(&order.joiner_uuid)?;
             for_each_grant(&grants, |grant| keep_replica(server, grant, joiner, &order.members))
         }
         pb::BulkRole::Joiner => {
@@ -75,7 +72,7 @@ pub(crate) async fn take_part(
     for TakenPart { handle, kept, ticket } in parts {
         // Guard version_not_durable: wait for the sync of the log before telling the leader that the version is stored.
         if let Some(ticket) = ticket {
-            server.wait_as_disk_call(handle, ticket).await?.map_err(|error| server.to_wire_error(&error))?;
+            server.wait_as_disk_call(handle, ticket).await?.map_err(server.to_wire_error())?;
         }
         taken.push(pb::PartTaken { handle: handle.raw(), serial: kept.serial.raw(), length: kept.length });
     }
@@ -110,7 +107,7 @@ fn keep_replica(
         chunk.with_state(|state| {
             let kept = state.replica(handle)?.summary().end;
             let stored = server.store.keep_content(VersionedChunk { handle, version }, confirmed);
-            let (stored, ticket) = stored.map_err(|error| server.to_wire_error(&error))?;
+            let (stored, ticket) = stored.map_err(server.to_wire_error())?;
             trace::log_version_stored(handle, version, members.iter().copied());
             state.replica(handle)?.on_kept(summary_of(&stored));
             state.wake_waiters_and_drop_tickets();
@@ -155,7 +152,7 @@ fn join_with_content(
         let join =
             || server.store.join_with_content(VersionedChunk { handle, version }, content.into(), kept.data);
         let (joined, ticket) =
-            server.run_watching_for_disk_hang(handle, join).map_err(|error| server.to_wire_error(&error))?;
+            server.run_watching_for_disk_hang(handle, join).map_err(server.to_wire_error())?;
         trace::log_version_stored(handle, version, members.iter().copied());
         state.replica = Some(server.record_new_replica(handle, summary_of(&joined), CommitState::Committed));
         Ok(ticket)
@@ -190,11 +187,8 @@ fn read_kept_replica(
                 return Err(Error::Changed { what: handle.to_string() });
             }
             // Guard left_out_unverified: the read compares the checksum, so the joiner gets a good copy or none.
-            let read = server
-                .store
-                .read(handle, 0, held.end.length)
-                .map_err(|error| server.to_wire_error(&error))?;
-            let content = server.store.content(handle).map_err(|error| server.to_wire_error(&error))?;
+            let read = server.store.read(handle, 0, held.end.length).map_err(server.to_wire_error())?;
+            let content = server.store.content(handle).map_err(server.to_wire_error())?;
             Ok(pb::KeptContent { handle: handle.raw(), content: Some((&content).into()), data: read.data })
         })
     };

@@ -33,10 +33,7 @@ pub(crate) async fn store_and_replicate_draft(
         let ticket = store_draft_locally(server, request.handle, payload)?;
         // Guard draft_unsynced: wait until the content is on the disk. Otherwise a power cut could leave
         // an empty chunk, which would be read as an empty file.
-        server
-            .wait_as_disk_call(request.handle, ticket)
-            .await?
-            .map_err(|error| server.to_wire_error(&error))?;
+        server.wait_as_disk_call(request.handle, ticket).await?.map_err(server.to_wire_error())?;
         Ok::<_, Error>(server.now().since(began))
     };
     // Send the content to the others before this server writes its own copy.
@@ -76,7 +73,7 @@ fn store_draft_locally(server: &Chunkserver, handle: ChunkHandle, payload: &Payl
         let stored = server.run_watching_for_disk_hang(handle, || {
             server.store.create_with_content(handle, payload.bytes.clone())
         });
-        let (stored, ticket) = stored.map_err(|error| server.to_wire_error(&error))?;
+        let (stored, ticket) = stored.map_err(server.to_wire_error())?;
         // The content can be marked as committed already: readers learn of the replica only when the masters
         // have created its file, and by then all members have the content.
         let replica = server.record_new_replica(handle, summary_of(&stored), CommitState::Committed);

@@ -84,7 +84,7 @@ pub(crate) fn delete_and_sync(server: &Chunkserver, all: &[pb::GarbageReplica]) 
             Err(error) => failure = Some(error),
         }
     }
-    deletions.sync_and_free().map_err(|error| server.to_wire_error(&error))?;
+    deletions.sync_and_free().map_err(server.to_wire_error())?;
     server.reports.count_deleted(deleted.len());
     failure.filter(|_| deleted.is_empty()).map_or(Ok(deleted), Err)
 }
@@ -104,7 +104,7 @@ fn delete_without_sync(
         if state.replica.is_none() {
             return Ok(false);
         }
-        let deleted = deletions.delete(handle, version_max).map_err(|error| server.to_wire_error(&error))?;
+        let deleted = deletions.delete(handle, version_max).map_err(server.to_wire_error())?;
         if deleted {
             state.mark_removed();
             server.record_change(handle, Change::Removed);

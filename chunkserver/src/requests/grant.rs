@@ -32,8 +32,7 @@ pub(crate) fn store_version(
     let us = server.check_order_and_note_term(request.head.clone())?;
     let handle = parse_chunk_handle(request.handle)?;
     let grant = parse_grant(&request)?;
-    let uuids: Option<Vec<Uuid>> = request.member_uuids.iter().map(|uuid| Uuid::from_slice(uuid)).collect();
-    let uuids = uuids.ok_or_else(|| Error::bad_argument("a chunkserver's uuid must have 16 bytes"))?;
+    let uuids = request.member_uuids.iter().map(parse_uuid).collect::<Result<_>>()?;
     let version = grant.version;
     let (file, index) = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
     let lineage = (request.file != 0).then_some(Lineage { file, index, supersedes_below: handle });
@@ -49,7 +48,7 @@ pub(crate) fn store_version(
             Participation::AlreadyStored => {
                 // Guard version_not_durable: this syncs the log, for which a bulk grant may still be waiting.
                 let synced = server.store.store_version(handle, version, Membership::Base);
-                synced.map_err(|error| server.to_wire_error(&error))?;
+                synced.map_err(server.to_wire_error())?;
                 let replica = state.replica(handle)?;
                 replica.refuse_earlier_readers_unless_kept(&grant);
                 return Ok(replica.summary());
@@ -58,7 +57,7 @@ pub(crate) fn store_version(
             Participation::Base => server.store.store_version(handle, version, Membership::Base),
             Participation::Joiner => server.store.store_version(handle, version, Membership::Joiner),
         };
-        let stored = summary_of(&stored.map_err(|error| server.to_wire_error(&error))?);
+        let stored = summary_of(&stored.map_err(server.to_wire_error())?);
         if state.replica.is_none() {
             state.replica = Some(server.record_new_replica(handle, stored, CommitState::Unknown));
         }
@@ -164,7 +163,7 @@ pub(crate) fn copy_replica(
         Some(_) | None => Ok(made),
     });
     let made = made.inspect_err(|_| delete_failed_copy(server, copy, version));
-    let made = summary_of(&made.map_err(|error| server.to_wire_error(&error))?);
+    let made = summary_of(&made.map_err(server.to_wire_error())?);
     server.with_chunk_or_create(copy, |state| {
         // A grant may have changed the new replica since it was copied. `made` is then outdated and must not
         // be used.
@@ -192,7 +191,7 @@ fn append_for_copy(
         return Err(Error::bad_argument("an append request lacks its own id or the id of its data"));
     };
     let data = pushed.take(handle, data)?.bytes;
-    let offset = server.store.state(handle).map_err(|error| server.to_wire_error(&error))?.length;
+    let offset = server.store.state(handle).map_err(server.to_wire_error())?.length;
     if order.length != Some(offset) || data.len() != meta.length as usize {
         return Err(Error::Changed { what: handle.to_string() });
     }
@@ -232,11 +231,11 @@ pub(super) fn parse_copy(
 /// is never used again (trap T16).
 fn delete_failed_copy(server: &Chunkserver, copy: ChunkHandle, version: ChunkVersion) {
     let removed = server.with_chunk_or_create(copy, |state| {
-        let part = server.store.state(copy).map_err(|error| server.to_wire_error(&error))?;
+        let part = server.store.state(copy).map_err(server.to_wire_error())?;
         if part.version != version || !part.partial {
             return Ok(());
         }
-        server.store.delete(copy, version).map_err(|error| server.to_wire_error(&error))?;
+        server.store.delete(copy, version).map_err(server.to_wire_error())?;
         state.mark_removed();
         server.record_change(copy, Change::Removed);
         Ok(())
@@ -310,6 +309,10 @@ fn check_copy_target(state: &State, copy: ChunkHandle, version: ChunkVersion) ->
 pub(super) fn parse_version(raw: u64) -> Result<ChunkVersion> {
     let version = Some(ChunkVersion::from_raw(raw)).filter(|version| *version != ChunkVersion::NONE);
     version.ok_or_else(|| Error::bad_argument("chunk version 0 is not valid"))
+}
+
+pub(super) fn parse_uuid(bytes: &bytes::Bytes) -> Result<Uuid> {
+    Uuid::from_slice(bytes).ok_or_else(|| Error::bad_argument("a chunkserver's uuid must have 16 bytes"))
 }
 
 /// Refuses the handle of a shard, which no grant or copy may empty or fill.

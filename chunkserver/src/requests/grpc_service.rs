@@ -59,7 +59,7 @@ impl Service for ControlService {
         let _waiting = trace::waiting(Place::Disk);
         let made = self.0.root.environment.workers.run(copy).await??;
         if let Some(appending) = made.appending {
-            appending.await.map_err(|error| server.to_wire_error(&error))?;
+            appending.await.map_err(server.to_wire_error())?;
         }
         Ok(Response::new(pb::CopyReplicaReply { length: made.length }))
     }

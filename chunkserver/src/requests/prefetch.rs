@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{FuturesOrdered, StreamExt};
-use gfs_proto::id::{ChunkHandle, ChunkVersion, Uuid};
+use gfs_proto::id::{ChunkHandle, ChunkVersion};
 use gfs_proto::link::{Peer, Range};
 use gfs_proto::net::blocking;
 use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::RECONCILE_TIMEOUT;
 use gfs_proto::{Error, Result, pb};
 
+use super::grant::{parse_chunk_handle, parse_uuid};
 use super::outline::{Outline, Piece, outline};
 use super::read::plan_fetch;
 use super::reconcile::fetch_with_retries;
@@ -44,9 +45,7 @@ pub(crate) fn offer_replica(
 ) -> Result<pb::OfferReplicaReply> {
     server.check_order_and_note_term(request.head)?;
     let chunk = server.chunk_for_request(ChunkHandle::from_raw(request.handle))?;
-    let readers: Option<_> = request.reader_uuids.iter().map(|uuid| Uuid::from_slice(uuid)).collect();
-    *chunk.offered_to.lock() = readers
-        .ok_or_else(|| Error::bad_argument("the request contains a uuid that is not 16 bytes long"))?;
+    *chunk.offered_to.lock() = request.reader_uuids.iter().map(parse_uuid).collect::<Result<_>>()?;
     let offer = server.environment.random.bits64() | 1;
     let length = chunk.with_state_inline(|state| {
         let replica = state.replica(chunk.handle)?;
@@ -77,7 +76,7 @@ pub(crate) fn fetch_offered(server: &Chunkserver, request: &ReadRequest) -> Resu
 
 pub(crate) async fn prefetch(server: &Chunkserver, order: pb::PrefetchRequest) -> Result<pb::PrefetchReply> {
     server.check_order_and_note_term(order.head.clone())?;
-    let handle = super::grant::parse_chunk_handle(order.handle)?;
+    let handle = parse_chunk_handle(order.handle)?;
     let source = order
         .source
         .as_ref()
@@ -86,12 +85,11 @@ pub(crate) async fn prefetch(server: &Chunkserver, order: pb::PrefetchRequest) -
     let relatives: Vec<_> = order.relatives.iter().copied().map(ChunkHandle::from_raw).collect();
     let prefetched =
         blocking(|| server.store.resume_prefetch(handle, order.offer, outline.data_bytes(), &relatives));
-    let mut prefetched = prefetched.map_err(|error| server.to_wire_error(&error))?;
+    let mut prefetched = prefetched.map_err(server.to_wire_error())?;
     let complete =
         fetch_for_a_while(server, handle, &source.into(), &order, &outline, &mut prefetched).await?;
     let length = prefetched.length();
-    blocking(|| server.store.keep_prefetched(prefetched, server.now()))
-        .map_err(|error| server.to_wire_error(&error))?;
+    blocking(|| server.store.keep_prefetched(prefetched, server.now())).map_err(server.to_wire_error())?;
     Ok(pb::PrefetchReply { length, complete })
 }
 
@@ -133,7 +131,7 @@ async fn fetch_for_a_while(
             Err(_) if prefetched.length() > 0 => return Ok(false),
             fetched => fetched?,
         };
-        blocking(|| prefetched.append(&bytes)).map_err(|error| server.to_wire_error(&error))?;
+        blocking(|| prefetched.append(&bytes)).map_err(server.to_wire_error())?;
         if is_short {
             return Ok(true);
         }

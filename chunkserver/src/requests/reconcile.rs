@@ -155,7 +155,7 @@ async fn reconcile_members(
         // An earlier attempt has already chosen the content.
         Step::Done => {
             let content = blocking(|| server.store.content(chunk.handle));
-            let content = content.map_err(|error| server.to_wire_error(&error))?;
+            let content = content.map_err(server.to_wire_error())?;
             Agreed { content, origin: ChunkVersion::NONE, gaps: BlockSet::default() }
         }
         Step::Pending(()) => choose_and_adopt(server, chunk, grant, order).await?,
@@ -289,7 +289,7 @@ fn describe_own_content(
     }
     chunk.with_state(|state| {
         let held = state.replica(chunk.handle)?.summary_if_version_matches(version)?;
-        let content = server.store.content(chunk.handle).map_err(|error| server.to_wire_error(&error))?;
+        let content = server.store.content(chunk.handle).map_err(server.to_wire_error())?;
         Ok((held, content, server.store.condition(chunk.handle).bad))
     })
 }
@@ -468,7 +468,7 @@ async fn adopt_content(
         }
         let adoption =
             server.store.begin_adoption_with(chunk.handle, version, content, origin, plan.known.clone());
-        let adoption = adoption.map_err(|error| server.to_wire_error(&error))?;
+        let adoption = adoption.map_err(server.to_wire_error())?;
         state.adopting = Some(version);
         Ok(Some(adoption))
     };
@@ -486,7 +486,7 @@ async fn adopt_content(
             return Ok(());
         }
         let same = adoption.already_has_content();
-        let adopted = summary_of(&adoption.commit().map_err(|error| server.to_wire_error(&error))?);
+        let adopted = summary_of(&adoption.commit().map_err(server.to_wire_error())?);
         state.replica(chunk.handle)?.on_adopted(adopted, same);
         state.wake_waiters_and_drop_tickets();
         server.record_change(chunk.handle, Change::Changed);
@@ -536,7 +536,7 @@ async fn fetch_and_write_missing(
         async move {
             if peer.server == us {
                 let own = blocking(|| server.store.read(handle, range.offset, range.length));
-                return Ok((range.offset, own.map_err(|error| server.to_wire_error(&error))?.data));
+                return Ok((range.offset, own.map_err(server.to_wire_error())?.data));
             }
             let throttle = &server.shared.throttle;
             let delay = throttle.reserve_slot_and_get_delay(range.length, length, rate, server.now());
@@ -550,7 +550,7 @@ async fn fetch_and_write_missing(
     while let Some((offset, bytes)) = fetches.try_next().await? {
         metrics::counter!("gfs_repaired_bytes_total").increment(bytes.len() as u64);
         let write = || blocking(|| adoption.write(offset, &bytes));
-        server.run_watching_for_disk_hang(handle, write).map_err(|error| server.to_wire_error(&error))?;
+        server.run_watching_for_disk_hang(handle, write).map_err(server.to_wire_error())?;
     }
     Ok(())
 }

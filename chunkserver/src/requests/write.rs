@@ -139,14 +139,12 @@ fn order_and_apply(
 
 fn apply_to_store(server: &Chunkserver, handle: ChunkHandle, mutation: &Mutation) -> Result<Ticket> {
     let ticket = server.run_watching_for_disk_hang(handle, || server.store.apply(handle, mutation));
-    ticket
-        .map_err(|error| server.to_wire_error(&error))
-        .inspect_err(|error| report_if_bad_block(server, handle, error))
+    ticket.map_err(server.to_wire_error()).inspect_err(|error| report_if_bad_block(server, handle, error))
 }
 
 fn stored_request_status(server: &Chunkserver, chunk: &Chunk, request: RequestId) -> Result<StoredRequest> {
     let (recall, kept) =
-        server.store.request_status(chunk.handle, request).map_err(|error| server.to_wire_error(&error))?;
+        server.store.request_status(chunk.handle, request).map_err(server.to_wire_error())?;
     let at = if let RequestStatus::Known(outcome) = recall { Some(outcome.offset) } else { None };
     Ok(StoredRequest { offset: at, given_up: recall == RequestStatus::GivenUp, entry_count: kept })
 }
@@ -371,7 +369,7 @@ pub(crate) async fn apply_ordered(
     };
     if let Some(ticket) = waited.map_err(missing)?? {
         let durable = server.wait_as_disk_call(chunk.handle, ticket).await?;
-        durable.map_err(|error| server.to_wire_error(&error))?;
+        durable.map_err(server.to_wire_error())?;
     }
     fault::try_reach("replica::before_apply_ack").await
 }

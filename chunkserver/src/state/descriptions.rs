@@ -66,15 +66,15 @@ impl Chunkserver {
     /// May wait for the disk. Fails with [`Error::Corrupt`] or [`Error::Unreadable`] if the header is damaged.
     pub(crate) fn shard_description(&self, shard: ShardHandle) -> Result<Arc<Description>> {
         let handle = shard.stored();
-        let adopted = self.store.state(handle).map_err(|error| self.to_wire_error(&error))?.adopted;
-        let content = self.store.content(handle).map_err(|error| self.to_wire_error(&error))?;
+        let adopted = self.store.state(handle).map_err(self.to_wire_error())?.adopted;
+        let content = self.store.content(handle).map_err(self.to_wire_error())?;
         let identity = ShardIdentity { adopted, first_crc: content.block_crcs.first().copied() };
         if let Some(description) = self.shared.descriptions.find(shard, identity) {
             return Ok(description);
         }
         let read = |length: u32| {
             blocking(|| self.store.read(handle, 0, length.min(content.length)))
-                .map_err(|error| self.to_wire_error(&error))
+                .map_err(self.to_wire_error())
                 .inspect_err(|_| self.report_condition(handle))
         };
         let damaged = || Error::Corrupt { handle, block: 0 };

@@ -139,7 +139,7 @@ impl Groups {
     /// disks are equally full, or if no replica can move now.
     pub(crate) fn move_one_replica_between_disks(&self) -> Result<Option<u32>> {
         let root = &self.root;
-        let copied = root.store.copy_one_to_emptiest_disk().map_err(|error| root.to_wire_error(&error))?;
+        let copied = root.store.copy_one_to_emptiest_disk().map_err(root.to_wire_error())?;
         copied.map(|copied| self.switch_to_copy(copied)).transpose()
     }
 
@@ -151,7 +151,7 @@ impl Groups {
         let owner = self.owner_of(handle).ok_or(Error::NoSuchChunk { handle })?;
         // Locked, so that nobody reads or changes the replica while it switches disks.
         let moved = owner.chunk_for_request(handle)?.with_state(|_| copied.finish());
-        let moved = moved.map_err(|error| root.to_wire_error(&error))?;
+        let moved = moved.map_err(root.to_wire_error())?;
         tracing::debug!(%handle, moved, "{} copied to another disk", piece_kind(handle));
         // The masters may know it as leaving.
         owner.record_change(handle, Change::Changed);

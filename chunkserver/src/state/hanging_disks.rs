@@ -129,7 +129,7 @@ impl Chunkserver {
         call: impl FnOnce() -> store::Result<T>,
     ) -> Result<T> {
         self.check_disk_responds(piece)?;
-        self.run_watching_for_disk_hang(piece, || blocking(call)).map_err(|error| self.to_wire_error(&error))
+        self.run_watching_for_disk_hang(piece, || blocking(call)).map_err(self.to_wire_error())
     }
 
     pub(crate) fn mark_or_fail_hanging_disks(&self) {

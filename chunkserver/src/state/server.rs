@@ -433,7 +433,7 @@ impl Chunkserver {
     /// Verifies all blocks of a replica, and returns the bad ones. Waits for the disk.
     pub(crate) fn verify_replica(&self, handle: ChunkHandle, from: ReadFrom) -> Result<BadBlocks> {
         let found = self.run_watching_for_disk_hang(handle, || self.store.find_bad_blocks(handle, from));
-        let bad = found.map_err(|error| self.to_wire_error(&error))?;
+        let bad = found.map_err(self.to_wire_error())?;
         if !bad.is_empty() {
             self.report_condition(handle);
         }
@@ -448,8 +448,8 @@ impl Chunkserver {
         }
     }
 
-    pub(crate) fn to_wire_error(&self, error: &store::Error) -> Error {
-        error.to_wire(self.own_id())
+    pub(crate) fn to_wire_error(&self) -> impl Fn(store::Error) -> Error {
+        |error| error.to_wire(self.own_id())
     }
 
     // ---- peers ----

@@ -169,7 +169,7 @@ async fn forget_request_ids(server: &Arc<Chunkserver>, clients: Vec<ClientId>) -
     let store = server.store.clone();
     let count = clients.len();
     let forgotten = server.environment.workers.run(move || store.forget_requests(&clients)).await?;
-    let chunks = forgotten.map_err(|error| server.to_wire_error(&error))?;
+    let chunks = forgotten.map_err(server.to_wire_error())?;
     tracing::info!(clients = count, chunks = chunks.len(), "forgot the request ids of expired sessions");
     Ok(())
 }
