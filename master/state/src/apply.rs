@@ -1,8 +1,7 @@
 //! Applies one command: finds the stored reply of a repeated request, checks the caller's rights, and calls the code
 //! of the command.
 
-use gfs_proto::id::ServerId;
-use gfs_proto::id::{ChunkHandle, LogIndex};
+use gfs_proto::id::{ChunkHandle, LogIndex, ServerId};
 use gfs_proto::time::UnixMs;
 
 use super::admin::{access, checks, own_volume, registration, share_links, version_upgrade, volume_list};

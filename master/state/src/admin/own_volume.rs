@@ -6,9 +6,8 @@ use gfs_proto::volume::Group;
 
 use crate::admin::access;
 use crate::change::Change;
-use crate::lookup::file_versions;
-use crate::lookup::read;
 use crate::lookup::volumes::{group_with_range, own_volume};
+use crate::lookup::{file_versions, read};
 use crate::namespace::delegated_directories;
 use crate::namespace::entries::{self, BorderDirectory};
 use crate::schema::access::UserRow;

@@ -3,14 +3,12 @@
 
 use gfs_proto::id::EntryId;
 
-use crate::change::Change;
-use crate::change::trash_index;
+use crate::change::{Change, trash_index};
 use crate::chunks::write_tracking;
 use crate::lookup::read;
 use crate::metadata::directory_sums;
 use crate::schema::codec::decode;
-use crate::schema::command::TRASH_INDEX_LEVEL;
-use crate::schema::command::{ATTRIBUTES_LEVEL, UNDO_LEVEL};
+use crate::schema::command::{ATTRIBUTES_LEVEL, TRASH_INDEX_LEVEL, UNDO_LEVEL};
 use crate::schema::file_versions::{OriginsStart, order_of_file};
 use crate::schema::format::{self, Entry, UncountedEntries, system};
 use crate::schema::reply::{Applied, Rejected};

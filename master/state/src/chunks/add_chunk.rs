@@ -4,13 +4,10 @@ use gfs_proto::id::{ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::size::CHUNKS_PER_FILE_MAX;
 
 use crate::change::Change;
-use crate::chunks::lease;
-use crate::chunks::write_tracking;
-use crate::lookup::frozen;
+use crate::chunks::{lease, write_tracking};
 use crate::lookup::permissions::{self, DataUse};
-use crate::lookup::read;
-use crate::metadata::extended_attributes;
-use crate::metadata::quota;
+use crate::lookup::{frozen, read};
+use crate::metadata::{extended_attributes, quota};
 use crate::schema::format::{Chunk, PendingGrant};
 use crate::schema::reply::{Applied, GrantRule, Limit, Rejected};
 

@@ -9,11 +9,8 @@
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 
 use crate::change::Change;
-use crate::chunks::lease;
-use crate::chunks::write_tracking;
-use crate::lookup::cut;
-use crate::lookup::frozen;
-use crate::lookup::read;
+use crate::chunks::{lease, write_tracking};
+use crate::lookup::{cut, frozen, read};
 use crate::schema::command::ONCE_SHARED_LEVEL;
 use crate::schema::format::{self, Chunk, CopyOrigin, Entry, system};
 use crate::schema::reply::{Applied, GrantRule, Rejected};

@@ -9,13 +9,9 @@ use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::UnixMs;
 
 use crate::change::Change;
-use crate::chunks::copy_on_write;
-use crate::chunks::write_tracking;
+use crate::chunks::{copy_on_write, write_tracking};
 use crate::lookup::{file_versions, read};
-use crate::schema::command::FILE_COPIES_LEVEL;
-use crate::schema::command::PRECONDITIONS_LEVEL;
-use crate::schema::command::VERSIONS_LEVEL;
-use crate::schema::command::WriteReport;
+use crate::schema::command::{FILE_COPIES_LEVEL, PRECONDITIONS_LEVEL, VERSIONS_LEVEL, WriteReport};
 use crate::schema::format::{AcceptedReplica, Chunk, Lease, PendingGrant, Point};
 use crate::schema::forms::CodedForm;
 use crate::schema::reply::{Applied, GrantRule, Limit, Rejected};

@@ -6,15 +6,10 @@
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 
 use crate::change::Change;
-use crate::chunks::copy_on_write;
-use crate::chunks::lease;
-use crate::chunks::truncate;
-use crate::chunks::write_tracking;
+use crate::chunks::{copy_on_write, lease, truncate, write_tracking};
 use crate::events::note;
-use crate::lookup::frozen;
-use crate::lookup::read;
-use crate::metadata::directory_sums;
-use crate::metadata::extended_attributes;
+use crate::lookup::{frozen, read};
+use crate::metadata::{directory_sums, extended_attributes};
 use crate::schema::command::{INCARNATIONS_LEVEL, PRECONDITIONS_LEVEL};
 use crate::schema::format::Chunk;
 use crate::schema::reply::{Applied, GrantRule, Rejected};

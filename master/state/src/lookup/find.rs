@@ -6,10 +6,8 @@ use gfs_proto::id::EntryId;
 use gfs_proto::path::FilePath;
 use gfs_proto::pattern::{PathPattern, Pattern};
 
-use crate::lookup::path_permissions;
-use crate::lookup::path_walk;
-use crate::lookup::permissions;
 use crate::lookup::read::{self, NameFilter};
+use crate::lookup::{path_permissions, path_walk, permissions};
 use crate::schema::actor::{READ, SEARCH};
 use crate::schema::address::Address;
 use crate::schema::format::Entry;

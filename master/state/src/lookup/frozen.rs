@@ -4,11 +4,9 @@
 use gfs_proto::id::EntryId;
 
 use crate::lookup::{file_versions, read};
-use crate::schema::format::system;
-use crate::schema::format::{Entry, Place};
+use crate::schema::format::{Entry, Place, system};
 use crate::schema::reply::Rejected;
-use crate::schema::table::Table;
-use crate::schema::table::View;
+use crate::schema::table::{Table, View};
 
 /// Refuses to change the names in a directory, or the chunk list of a file, that a running snapshot has frozen.
 pub fn check_not_frozen(view: &dyn View, entry: EntryId) -> Result<(), Rejected> {

@@ -4,8 +4,7 @@
 use gfs_proto::access::Confinement;
 use gfs_proto::id::EntryId;
 
-use crate::lookup::read;
-use crate::lookup::{confinement, file_versions, holders};
+use crate::lookup::{confinement, file_versions, holders, read};
 use crate::schema::actor::{Actor, SEARCH, STICKY};
 use crate::schema::command::USER_TRASH_LEVEL;
 use crate::schema::file_versions::EditionKey;

@@ -4,8 +4,7 @@
 use gfs_proto::id::EntryId;
 use gfs_proto::path::FilePath;
 
-use crate::lookup::path_permissions;
-use crate::lookup::{confinement, file_versions, read, volumes};
+use crate::lookup::{confinement, file_versions, path_permissions, read, volumes};
 use crate::schema::address::Address;
 use crate::schema::format::{self, Entry, EntryKind, Place, TrashRecord};
 use crate::schema::reply::{Denial, Rejected};

@@ -6,9 +6,7 @@ use std::fmt::Display;
 
 use gfs_proto::id::EntryId;
 
-use crate::lookup::confinement;
-use crate::lookup::path_permissions;
-use crate::lookup::read;
+use crate::lookup::{confinement, path_permissions, read};
 use crate::schema::actor::{
     Actor, GROUP_EXECUTES, READ, SEARCH, SET_GID, SET_UID, STICKY, WRITE, without_set_id_bits,
 };

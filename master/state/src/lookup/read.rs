@@ -6,9 +6,7 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ClientId, EntryId, Ma
 use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 
-use crate::lookup::path_permissions;
-use crate::lookup::permissions;
-use crate::lookup::{holders, path_walk, volumes};
+use crate::lookup::{holders, path_permissions, path_walk, permissions, volumes};
 use crate::schema::address::Address;
 use crate::schema::codec::{Encodable, decode};
 use crate::schema::format::{

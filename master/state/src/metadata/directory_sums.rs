@@ -9,8 +9,7 @@ use std::collections::BTreeMap;
 use gfs_proto::id::EntryId;
 
 use crate::change::Change;
-use crate::lookup::path_walk;
-use crate::lookup::read;
+use crate::lookup::{path_walk, read};
 use crate::metadata::{quota, version_origins};
 use crate::schema::format::{Entry, Sums};
 use crate::schema::reply::Rejected;

@@ -4,9 +4,7 @@ use gfs_proto::id::EntryId;
 
 use crate::change::Change;
 use crate::events::note;
-use crate::lookup::permissions;
-use crate::lookup::read;
-use crate::lookup::{frozen, path_walk};
+use crate::lookup::{frozen, path_walk, permissions, read};
 use crate::schema::address::Address;
 use crate::schema::codec::decode;
 use crate::schema::command::OBJECT_RECORDS_LEVEL;

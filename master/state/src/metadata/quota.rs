@@ -8,8 +8,7 @@ use std::fmt::Display;
 use gfs_proto::id::{ChunkIndex, EntryId};
 
 use crate::change::Change;
-use crate::lookup::read;
-use crate::lookup::{file_versions, holders};
+use crate::lookup::{file_versions, holders, read};
 use crate::metadata::directory_sums;
 use crate::schema::attributes::{Changes, TRASH_INHERITED};
 use crate::schema::command::{UNDO_LEVEL, USER_TRASH_LEVEL};

@@ -6,11 +6,8 @@ use gfs_proto::id::{ClientId, EntryId};
 use gfs_proto::versions::VersionRule;
 
 use crate::change::Change;
-use crate::lookup::path_permissions;
-use crate::lookup::path_walk;
-use crate::lookup::permissions;
 use crate::lookup::read::{self, claiming_session};
-use crate::lookup::volumes;
+use crate::lookup::{path_permissions, path_walk, permissions, volumes};
 use crate::namespace::entries::NameSlot;
 use crate::schema::address::Address;
 use crate::schema::command::{CLAIMS_LEVEL, PRECONDITIONS_LEVEL};

@@ -5,11 +5,8 @@ use gfs_proto::id::EntryId;
 
 use crate::change::Change;
 use crate::events::note;
-use crate::lookup::permissions;
-use crate::lookup::read;
-use crate::lookup::{frozen, path_walk};
-use crate::metadata::directory_sums;
-use crate::metadata::quota;
+use crate::lookup::{frozen, path_walk, permissions, read};
+use crate::metadata::{directory_sums, quota};
 use crate::namespace::delegated_directories;
 use crate::namespace::entries::NameSlot;
 use crate::namespace::versions::{self, Arrival};

@@ -3,20 +3,15 @@
 use std::collections::BTreeSet;
 
 use crate::change::Change;
-use crate::chunks::set_replication;
-use crate::chunks::write_tracking;
+use crate::chunks::{set_replication, write_tracking};
 use crate::events::note;
 use crate::lookup::frozen::read_changeable_entry;
-use crate::lookup::path_walk;
 use crate::lookup::permissions::{self, DataUse};
-use crate::lookup::read;
-use crate::metadata::directory_sums;
-use crate::metadata::extended_attributes;
+use crate::lookup::{path_walk, read};
 use crate::metadata::private_directories::close_if_private;
-use crate::metadata::quota;
-use crate::namespace::delegated_directories;
+use crate::metadata::{directory_sums, extended_attributes, quota};
 use crate::namespace::entries::{self, MovedEntry};
-use crate::namespace::{object_lock, versions};
+use crate::namespace::{delegated_directories, object_lock, versions};
 use crate::schema::address::Address;
 use crate::schema::attributes::{Changes, Condition, SEARCH_FOR_ALL};
 use crate::schema::codec::Framed;

@@ -1,7 +1,6 @@
 //! The ordered key-value store of the state: RocksDB in production, a `BTreeMap` in tests.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map;
+use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use gfs_proto::id::EntryId;

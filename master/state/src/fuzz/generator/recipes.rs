@@ -15,9 +15,8 @@ use gfs_state::{
     TruncatedCopy, WriteReport,
 };
 
-use super::Scope;
 use super::pick::Pick;
-use super::{frozen_ends, share_links, volumes};
+use super::{Scope, frozen_ends, share_links, volumes};
 
 /// How often a command is made, relative to the others, and the function that makes it.
 type Recipe = (u64, fn(&mut Pick<'_, '_>) -> Command);

@@ -17,8 +17,7 @@ use crate::schema::format::{self, system};
 use crate::schema::locks::{self, HolderInfo, LastGrant, LockHolder, LockSummary};
 use crate::schema::reply::{Limit, Quota};
 use crate::tests::script::path;
-use crate::tests::versions;
-use crate::tests::volumes;
+use crate::tests::{versions, volumes};
 use crate::{
     Address, Applied, AttributeChange, Attributes, Changes, Command, Condition, Entry, EntryKind, Framed,
     KindFilter, Place, Point, Rejected, Server, ServerPlans, SmallFile, Sums, TruncatedCopy,

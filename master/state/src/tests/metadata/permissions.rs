@@ -9,10 +9,9 @@ use gfs_proto::pattern::PathPattern;
 use gfs_proto::time::UnixMs;
 
 use crate::lookup::find::Search;
-use crate::lookup::path_permissions;
-use crate::lookup::path_walk;
 use crate::lookup::permissions::{self, DataUse};
 use crate::lookup::read::{self, NameFilter};
+use crate::lookup::{path_permissions, path_walk};
 use crate::metadata::extended_attributes;
 use crate::schema::actor::{Actor, ActorKind, Ownership};
 use crate::schema::codec::encode;

@@ -8,8 +8,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 use crate::chunks::copy_on_write;
-use crate::lookup::cut;
-use crate::lookup::read;
+use crate::lookup::{cut, read};
 use crate::namespace::cut_search::{self, SEARCH_ONLY};
 use crate::namespace::snapshot_cut::WATCHED_PAGE_ROWS;
 use crate::tests::script::path;
