@@ -35,7 +35,8 @@
 /// - 23: tag 138. The earlier paths of a file begin at its directory with versions. No writer gets a chunk that a
 ///   running snapshot needs
 /// - 24: tag 139. The chunks that a truncation has frozen and cut off are collected at once
-pub const LEVEL: u32 = 24;
+/// - 25: no new tags
+pub const LEVEL: u32 = 25;
 
 /// From this cluster version on, one command can prepare or confirm the grants of many chunks.
 pub const GRANT_STEPS_LEVEL: u32 = 24;
