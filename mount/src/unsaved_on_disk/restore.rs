@@ -182,14 +182,17 @@ enum Unanswered {
     InDoubt,
 }
 
-/// Repeats the append under its request id. If that has ended with its session, looks for the bytes.
+/// Repeats the append under its request id. Looks for the bytes only if the append has none.
 async fn settle(file: &File, append: UnconfirmedAppend, data: &Bytes) -> Result<Unanswered> {
     if let Some(attempt) = append.attempt {
-        match file.resume_append(data.clone(), attempt.into()).await {
-            Ok(_) => return Ok(Unanswered::Stored),
-            Err(error) if matches!(error.cause(), Some(Cause::SessionExpired { .. })) => {}
-            Err(error) => return Err(error),
-        }
+        return match file.resume_append(data.clone(), attempt.into()).await {
+            Ok(_) => Ok(Unanswered::Stored),
+            // Bytes that the file lacks may have arrived, and have been cut off or overwritten since.
+            Err(error) if matches!(error.cause(), Some(Cause::SessionExpired { .. })) => {
+                Ok(Unanswered::InDoubt)
+            }
+            Err(error) => Err(error),
+        };
     }
     match is_absent(file, append.offset, data).await {
         Ok(true) => Ok(Unanswered::Absent),

@@ -76,7 +76,8 @@ async fn unanswered_append_is_stored_once() {
         ("/overtaken", without_id(4), "one six ", "one six two three"),
         ("/among-others", without_id(4), "one six two ", "one six two three"),
         ("/empty", without_id(0), "", "two three"),
-        ("/expired", expired(0), "", "two three"),
+        // The append may have arrived, and the file been emptied since.
+        ("/expired", expired(0), "", "three"),
         ("/expired-arrived", expired(0), "two ", "two three"),
         ("/changed", json!(null), "one ", "one six two three"),
         ("/interrupted", json!(null), "one ", "one six "),
@@ -107,6 +108,12 @@ async fn unanswered_append_is_stored_once() {
         assert_eq!(fs.read(path).await.unwrap(), after, "{path}");
     }
     // Equal bytes may be another client's.
-    let in_doubt = ["among-others: two ", "arrived: two ", "expired-arrived: two ", "interrupted: two three"];
+    let in_doubt = [
+        "among-others: two ",
+        "arrived: two ",
+        "expired-arrived: two ",
+        "expired: two ",
+        "interrupted: two three",
+    ];
     assert_eq!(beside, in_doubt);
 }
