@@ -1,7 +1,7 @@
 //! `CopyObject`. Source and copy share their data until one of them is written. Between volumes, from old
 //! versions, and with lent rights, the data is streamed.
 
-use gfs_client::fs::{Attributes, Changes, New, Versioning};
+use gfs_client::fs::{self, Attributes, Changes, New, Versioning};
 use s3s::dto::{
     CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource, ETag, MetadataDirective,
     TaggingDirective,
@@ -234,12 +234,12 @@ impl Gateway {
         let hidden = format!("{directory}/data");
         let copied = async {
             let mut kept = Changes::new();
-            // A snapshot would find its source by the path, through links, and with the rights of the target.
+            // A snapshot may find its source by the path, through links, and with the rights of the target.
             let is_lent = source.is_lent || self.store.borrower().is_some();
             let snapshot = if is_lent || object.attributes.is_old_version {
                 None
             } else {
-                Some(fs.copy(source.address.path(), &hidden).await)
+                Some(self.snapshot_source(source, &object, &hidden).await)
             };
             match snapshot
                 .filter(|made| !made.as_ref().is_err_and(|error| failed_with!(error, CrossesVolumes)))
@@ -271,6 +271,17 @@ impl Gateway {
         let copied = copied.await;
         self.store.remove_hidden_best_effort(&directory).await;
         copied
+    }
+
+    /// Copies by id, because a link or directory in the path can be replaced and put back unnoticed. The path serves if
+    /// the object has gone since its lookup, is too large for that call, or the masters lack it.
+    async fn snapshot_source(&self, source: &Source, object: &Object, hidden: &str) -> fs::Result<()> {
+        match self.store.fs.copy_file(object.attributes.id, hidden).await {
+            Err(error) if failed_with!(error, NotFound | Denied | TooLarge | NotUpgraded) => {
+                self.store.fs.copy(source.address.path(), hidden).await
+            }
+            made => made.map(drop),
+        }
     }
 
     /// Copies the content to a new file. Returns the records of the source that describe the copy, too.

@@ -1,6 +1,7 @@
 //! The S3 gateway and `gfs single`.
 
 pub(crate) mod clients;
+pub(crate) mod copies;
 pub(crate) mod keys;
 pub(crate) mod lifecycles;
 pub(crate) mod single;
