@@ -41,11 +41,9 @@ impl Output {
     async fn lock_empty_file(&mut self) -> Result<()> {
         match self.take_lock().await {
             Ok(lock) => self.continue_under(lock).await?,
-            Err(error) if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Unavailable) => {
-                return Err(error.into());
-            }
-            // Writing needs no locks, which an older cluster lacks, and which have limits.
-            Err(_) => {}
+            // An older cluster has no locks, and so no appenders either.
+            Err(error) if error.kind() == ErrorKind::Unsupported => {}
+            Err(error) => return Err(error.into()),
         }
         if self.file.len().await? > 0 {
             let path = self.file.path();
