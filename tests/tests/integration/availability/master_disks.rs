@@ -15,7 +15,7 @@ use crate::{complaint, json_lines, printed, run_once, until_printed};
 /// Longer than both the timeout of one call and a stopping master's grace period.
 const STALL: Duration = Duration::from_secs(4);
 
-async fn start_with_failing_disks(shape: Shape) -> (Cluster, FailingDisks) {
+pub(crate) async fn start_with_failing_disks(shape: Shape) -> (Cluster, FailingDisks) {
     let mut cluster = Cluster::prepare(shape).unwrap();
     let disks = FailingDisks::install(&mut cluster).unwrap();
     cluster.restart_all().unwrap();

@@ -3,9 +3,13 @@
 use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::time::Duration;
 
-use gfs_tests::{Cluster, Mounted, Need, Shape, require};
+use gfs_client::fs::Changes;
+use gfs_tests::{Cluster, DiskFault, DiskOperation, Mounted, Need, Shape, TIMEOUT, eventually, require};
 use rustix::fs::{FallocateFlags, OFlags, fallocate};
+
+use crate::availability::master_disks::start_with_failing_disks;
 
 /// Not `OFlags::DSYNC`, which is `O_SYNC`.
 const O_DSYNC: OFlags = OFlags::from_bits_retain(0o10000);
@@ -68,6 +72,44 @@ async fn fallocate_keeps_what_another_host_has_written() {
     assert_eq!(client.read("/f").await.unwrap(), &b"head\0\0\0\0theirs"[..]);
     fallocate(&file, FallocateFlags::empty(), 0, 16).unwrap();
     assert_eq!(file.metadata().unwrap().len(), 16);
+    drop(file);
+    mounted.stop().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn file_opened_during_a_slow_sync_outlives_its_deletion() {
+    require!(Need::Fuse, Need::Program("cc"));
+    let (mut cluster, disks) = start_with_failing_disks(Shape::default()).await;
+    // A busy machine can make the sync long enough for this.
+    cluster.expect_error("this master's disk hangs");
+    let (fs, mounted) = (cluster.connect().await.unwrap(), Mounted::new(&cluster, "one", &[]).unwrap());
+    // This opens the mount's session, which the slow sync would delay.
+    std::fs::create_dir(mounted.point().join("first")).unwrap();
+    fs.create_dir("/d").changes(Changes::new().trash(Duration::ZERO)).await.unwrap();
+    // The mount would keep a copy of a smaller file.
+    let open = fs.write("/d/open", vec![7; 2 << 20]).await.unwrap().id;
+    let closed = fs.write("/d/closed", "").await.unwrap().id;
+
+    let stall = DiskFault { operations: vec![DiskOperation::Sync], error: None, one_in: 1 };
+    disks.begin("master-1", &stall).unwrap();
+    // The sync takes three seconds, of which `open` waits for the last two. It ends before the mount asks for the file again.
+    let slow_change = tokio::spawn(fs.create_dir("/other").into_future());
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let file = File::open(mounted.point().join("d/open")).unwrap();
+    disks.end("master-1").unwrap();
+    slow_change.await.unwrap().unwrap();
+    fs.remove("/d/open").await.unwrap();
+    fs.remove("/d/closed").await.unwrap();
+    let is_gone = async || {
+        anyhow::ensure!(!fs.exists(closed).await?, "the file is in the trash");
+        Ok(())
+    };
+    eventually("a later deletion is permanent", TIMEOUT, is_gone).await.unwrap();
+    // Replicas outlast their file for a while, so a read alone could still succeed.
+    assert!(fs.exists(open).await.unwrap(), "the masters have dropped the open file");
+    let mut block = [0; BLOCK];
+    file.read_exact_at(&mut block, 1 << 20).unwrap();
+    assert_eq!(block, [7; BLOCK]);
     drop(file);
     mounted.stop().unwrap();
 }

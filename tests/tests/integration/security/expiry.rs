@@ -1,9 +1,10 @@
 //! Tokens that expire (docs/run/security.md). The tests set dates in the past, and wait for none.
 
+use std::io::Write;
 use std::time::UNIX_EPOCH;
 
 use gfs_client::fs::ErrorKind;
-use gfs_tests::Cluster;
+use gfs_tests::{Cluster, Mounted, Need, require};
 
 use crate::complaint;
 use crate::monitoring::health_checks::seen::{see, see_no_more};
@@ -31,6 +32,26 @@ async fn renewal_keeps_locks_and_expiry_ends_open_connections() {
     assert!(refused.to_string().contains("gfs user renew web"), "{refused}");
     operate(&cluster, &["user", "renew", "web", "--expires", "never"]);
     assert_eq!(web.identity().await.unwrap().user.unwrap().expires, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mount_keeps_accepted_writes_until_the_renewal() {
+    require!(Need::Fuse);
+    let cluster = Cluster::start(closed()).await.unwrap();
+    let admin = cluster.connect().await.unwrap();
+    let token = add_user(&cluster, &["web", "--host", "--root", "--expires", "1d"]);
+    let mounted = Mounted::new(&cluster, "web", &["--token-file", token.to_str().unwrap()]).unwrap();
+    let mut file = std::fs::File::create(mounted.point().join("log")).unwrap();
+    file.sync_all().unwrap();
+    admin.admin().renew_user("web", Some(UNIX_EPOCH)).await.unwrap();
+    file.write_all(b"accepted").unwrap();
+    file.sync_all().unwrap_err();
+    file.write_all(b" refused").unwrap_err();
+    admin.admin().renew_user("web", None).await.unwrap();
+    file.sync_all().unwrap();
+    assert_eq!(admin.read("/log").await.unwrap(), "accepted");
+    drop(file);
+    mounted.stop().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
