@@ -48,7 +48,7 @@ impl Shell {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn attributes_can_be_used_from_the_shell() {
-    let shell = Shell(Cluster::start_in_memory(Shape::default()).await.unwrap());
+    let shell = Shell(Cluster::start(Shape::default()).await.unwrap());
     modes_and_owners_are_shown_and_changed(&shell);
     times_are_set_and_sorted_by(&shell);
     links_behave_as_on_a_local_disk(&shell);
