@@ -55,6 +55,8 @@ impl Core {
     }
 
     async fn replace_stub(self: &Arc<Self>, stub: &mut Attributes, extended: &[&str]) {
+        // The stub has the rights that the volume was created with. A copy must not get them: they may have been narrowed.
+        (stub.mode, stub.owner, stub.group) = (0o700, None, None);
         let id = stub.id;
         let look = async {
             self.core_of(Group::of_id(id.raw())).await?.masters.attributes_with_extended(id, extended).await

@@ -130,7 +130,7 @@ pub struct Attributes {
     /// handle as its original, until one of them is written there.
     pub first_chunk: Option<ChunkHandle>,
     /// Whether a listing shows the top directory of a [volume](crate::fs::Volume) that did not answer. Only the id, the
-    /// kind, the name and the parent are certain then.
+    /// kind, the name and the parent are certain then. It has the mode 700, and no owner or group.
     pub is_stub: bool,
     /// Of the directory that has the setting: whether it keeps versions. [`Usage`](crate::fs::Usage) also shows the
     /// setting of a directory above.

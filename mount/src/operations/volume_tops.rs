@@ -48,7 +48,10 @@ impl VolumeTops {
             return top.entry.clone();
         }
         let rights = |entry: &Attributes| (entry.mode, entry.owner, entry.group);
-        if std::mem::take(&mut top.is_unconfirmed) && rights(&top.entry) != rights(&entry) {
+        // A stub admits only its owner, so the rights of the group and of others don't matter then.
+        let is_harmless = rights(&top.entry) == rights(&entry)
+            || (top.entry.mode, top.entry.owner) == (entry.mode & 0o700, entry.owner);
+        if std::mem::take(&mut top.is_unconfirmed) && !is_harmless {
             top.refuses_until = Some(Instant::now() + FRESH);
         }
         top.entry.clone_from(&entry);

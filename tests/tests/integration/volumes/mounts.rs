@@ -151,7 +151,7 @@ async fn silent_volume_stops_nothing_else_on_a_mount() {
     wait_until("the volume is back", || impatient.call("list photos/sub").is_empty());
 
     // The kernel has allowed this call by the mode of the stub, which is not that of the directory.
-    operate(&cluster, &["chmod", "700", "/photos"]);
+    operate(&cluster, &["chmod", "500", "/photos"]);
     let inside = Mounted::new(&cluster, "inside", &["--timeout", "10m", "/photos"]).unwrap();
     let fresh = Mounted::new(&cluster, "fresh", &WAITS).unwrap();
     cluster.pause_group("/photos").unwrap();

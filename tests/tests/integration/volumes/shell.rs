@@ -104,3 +104,21 @@ async fn earlier_releases_work_only_outside_of_volumes() {
     }
     assert_eq!(printed(&run(&cluster, "ls /data/photos")), "cat\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn volume_that_is_down_is_listed_as_private() {
+    let mut cluster = Cluster::start(Shape::default()).await.unwrap();
+    for line in ["mkdir /photos", "chmod 777 /photos", "chown 1501:1502 /photos"] {
+        printed(&run(&cluster, line));
+    }
+    cluster.add_volume("/photos", 1).await.unwrap();
+    for line in ["chmod 750 /photos", "chown 1503:1504 /photos"] {
+        printed(&run(&cluster, line));
+    }
+    cluster.kill_group("/photos").unwrap();
+    let listed = json_lines(&run(&cluster, "--json ls /")).remove(0);
+    assert_eq!(
+        (listed["mode"].as_str(), listed.get("owner"), listed.get("group")),
+        (Some("0700"), None, None)
+    );
+}
