@@ -19,8 +19,6 @@ const SEQUENCE_AT: usize = 16;
 const PAYLOAD_AT: usize = 40;
 /// Older records are often covered by a table.
 const RECENT_RECORDS: usize = 20;
-/// Other bytes of `identity` could name a later format, which is rightly refused.
-const FIRST_FLIPPED_BYTE: usize = 20;
 
 impl Nemesis<'_> {
     /// All chunkservers crash. One gets a flipped bit in its last or another recent log record, and starts first.
@@ -58,7 +56,7 @@ impl Nemesis<'_> {
         // The kill may have come while a copy was written.
         files.retain(|path| fs::read(path).ok() == fs::read(path.with_extension("copy")).ok());
         if let Some(path) = files.choose(&mut self.dice) {
-            self.flip_bit(path, FIRST_FLIPPED_BYTE..usize::MAX)?;
+            self.flip_bit(path, 0..usize::MAX)?;
         }
         self.cluster.restart(&name)?;
         self.cluster.wait_until_up().await

@@ -8,6 +8,9 @@
 //! Format 4 adds `volumes`. An older release must not open such a directory: it would report the replicas of the
 //! volumes to the root group. Nor one of format 5, whose replicas may share files: it would cut these to the shorter replica.
 //! Nor one of format 6, which may have shards: it would serve a replica although a newer shard lies beside it.
+//!
+//! The checksum leaves out FORMAT, so only the second copy shows a flipped bit there. A later format should include its number in the
+//! checksum: otherwise a flipped bit in its copy lets this release open it.
 
 use std::io;
 use std::path::Path;
@@ -128,15 +131,29 @@ impl IdentityFile {
         if !names.iter().any(|name| name == NAME || is_copy(name)) {
             return Ok(None);
         }
+        if let Some(identity) = Self::read_despite_flipped_bit(files, directory) {
+            return Ok(Some(identity));
+        }
         second_copy::read_either(&directory.join(NAME), |path| Self::read(files, directory, path)).map(Some)
+    }
+
+    /// `None` unless the file and its copy differ in one bit. No write leaves them like that: a new file has another inode number,
+    /// and so another checksum. If both are valid, the higher format wins, because it only keeps older releases out.
+    fn read_despite_flipped_bit(files: &dyn Files, directory: &Path) -> Option<Self> {
+        let [file, copy] = [NAME, NAME_OF_COPY].map(|name| read_bytes(files, &directory.join(name)).ok());
+        let (file, copy) = file.zip(copy).filter(|(file, copy)| file.len() == copy.len())?;
+        let flipped: u32 = file.iter().zip(&copy).map(|(one, other)| (one ^ other).count_ones()).sum();
+        if flipped != 1 {
+            return None;
+        }
+        tracing::warn!(disk = %directory.display(), "damaged file found: `identity` and its second copy differ");
+        let valid = [file, copy].into_iter().filter_map(|bytes| Self::parse(directory, &bytes).ok());
+        valid.max_by_key(|identity| (identity.has_shards, identity.has_links, identity.allows_packs))
     }
 
     fn read(files: &dyn Files, directory: &Path, path: &Path) -> Result<Self> {
         let failed = |error: io::Error| Error::failed(directory, "reading the file `identity`", &error);
-        let file = files.open(path, Open::Existing).map_err(failed)?;
-        let mut bytes = vec![0; usize::try_from(file.len().map_err(failed)?.min(BYTES_MAX)).unwrap_or(0)];
-        let read = file.read_at(&mut bytes, 0).map_err(failed)?;
-        Self::parse(directory, &bytes[..read])
+        Self::parse(directory, &read_bytes(files, path).map_err(failed)?)
     }
 
     /// Writes the identity if the file is damaged or says something else. Renews its copy, which an older release may have left.
@@ -217,6 +234,14 @@ impl IdentityFile {
         second_copy::write(files, &path);
         Ok(())
     }
+}
+
+fn read_bytes(files: &dyn Files, path: &Path) -> io::Result<Vec<u8>> {
+    let file = files.open(path, Open::Existing)?;
+    let mut bytes = vec![0; usize::try_from(file.len()?.min(BYTES_MAX)).unwrap_or(0)];
+    let read = file.read_at(&mut bytes, 0)?;
+    bytes.truncate(read);
+    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Second copies of the small files without which no replica of a disk can be used: `identity` and the tables.
 //!
-//! A copy has the name of its file and `.copy`. It is read only if the file is missing, damaged or unreadable, and has the same checksums. So it
+//! A copy has the name of its file and `.copy`. It is used only if the file is missing, damaged or unreadable, and has the same checksums. So it
 //! is written without a sync, and only if there is room. Older releases ignore it.
 
 use std::io;

@@ -93,12 +93,7 @@ fn bytes_of(memory: &MemoryFiles, path: &Path) -> Vec<usize> {
 /// Opens a store on a machine with one flipped bit and checks it.
 fn judge(end: End, memory: &MemoryFiles, path: &Path, known: &BTreeMap<u64, Vec<Image>>) {
     let files: Arc<dyn Files> = Arc::new(memory.clone());
-    let store = match open_in(&files, 9) {
-        Ok(store) => store,
-        // The number of the format has no checksum.
-        Err(Error::NewerFormat { .. }) => return,
-        Err(error) => panic!("{end:?} {path:?}: {error}"),
-    };
+    let store = open_in(&files, 9).unwrap_or_else(|error| panic!("{end:?} {path:?}: {error}"));
     for (chunk, known) in known {
         let log = path.to_string_lossy().contains("log-");
         let Some(now) = image(&store, *chunk) else {

@@ -75,7 +75,6 @@ fn flipped_bits_in_metadata_are_found_or_harmless() {
                 assert!(found == all || (round % 2 == 1 && found == all[..before]), "{path:?}");
             }
             Ok(_) => assert!(round % 2 == 1 && path.ends_with("log-00"), "{path:?}"),
-            Err(Error::NewerFormat { .. }) => {}
             Err(error) => panic!("{path:?}: {error}"),
         }
     }
