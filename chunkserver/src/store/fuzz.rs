@@ -17,7 +17,7 @@ use super::formats::identity::IdentityFile;
 use super::formats::records::{
     PartHead, Record, TABLE_HEADER_BYTES, TableEntry, TableHeader, parse_part, put_part,
 };
-use super::log::segment::{Replay, Segment, segment_path};
+use super::log::segment::{Replay, Segment, Segments, segment_path};
 use super::log::sizes::SegmentSizes;
 use super::paths::{chunk_directory, chunk_file_name};
 use crate::store::disk::chunk_table::Slot;
@@ -83,7 +83,7 @@ pub(crate) fn segment(data: &[u8]) {
     let files = MemoryFiles::new(DISK_BYTES);
     let from = 1 + dice.below(4);
     let mut put = Put::new();
-    let mut segments = Vec::new();
+    let mut segments = Segments::new();
     for index in 0..=dice.index(2) {
         let mut bytes = Vec::new();
         while !dice.is_empty() && bytes.len() < SEGMENT_BYTES as usize / 2 && dice.below(12) > 0 {
@@ -93,9 +93,11 @@ pub(crate) fn segment(data: &[u8]) {
         let path = segment_path(Path::new("/disk"), index);
         let Ok(segment) = Segment::create(&files, path, SEGMENT_BYTES) else { return };
         assert!(segment.write(&bytes, 0).is_ok());
-        segments.push(Arc::new(segment));
+        segments.insert(index, Arc::new(segment));
     }
-    let Ok(mut replay) = Replay::scan(segments, LIFE, from) else { return };
+    let Ok(mut replay) = Replay::scan(segments, SegmentSizes::new(&image::options()), LIFE, from) else {
+        return;
+    };
     let mut expected = from;
     while let Ok(Some((sequence, record))) = replay.next_record() {
         let follows_loss = sequence > expected && replay.first_lost.is_some_and(|lost| lost <= expected);

@@ -354,7 +354,7 @@ impl Writer {
             }
         }
         // End with an all-zero record head, which hides the remains of older records. Recovery can then tell the
-        // end of the log from a damaged record (see `segment::ends_clean`). The next write overwrites this head.
+        // end of the log from a damaged record (see `Replay::scan`). The next write overwrites this head.
         let end = self.buffer.len();
         let padded = padded_bytes(segment.bytes() - left, end).min(left);
         self.buffer.resize(usize::try_from(padded).unwrap_or(usize::MAX), 0);

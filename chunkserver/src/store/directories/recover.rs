@@ -10,7 +10,7 @@
 //! file fails again while the tables and the log can be read, only its replica is flagged, to be verified later. If many
 //! files do, the recovery fails, and the log stays for the next start.
 //!
-//! Damage in the log costs only the replicas whose records are lost.
+//! Damage in the log costs only the replicas whose records are lost. A file of the log that keeps failing to open counts as missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,7 +23,7 @@ use gfs_proto::size::BLOCK_BYTES;
 use parking_lot::Mutex;
 
 use super::chunk_file_names::ChunkFileNames;
-use super::replayed_chunks::{ReplayedChunk, ReplayedChunks, SurvivedData, with_retries};
+use super::replayed_chunks::{ReplayedChunk, ReplayedChunks, SurvivedData};
 use crate::store::disk::chunk::{LentBlocks, State};
 use crate::store::disk::chunk_table::{ChunkTable, Slot};
 use crate::store::disk::idle_chunk::IdleChunk;
@@ -32,11 +32,11 @@ use crate::store::files::{File, Files, Open};
 use crate::store::formats::records::{Change, Meta, Record, TableEntry, TableHeader};
 use crate::store::formats::stamp_history::History;
 use crate::store::formats::table::{self, LoadedTables, TableWriter, Tables};
-use crate::store::log::segment::{Replay, Segment, segment_path};
+use crate::store::log::segment::{Replay, Segment, Segments, segment_name, segment_path};
 use crate::store::log::sizes::SegmentSizes;
 use crate::store::parallel::{SYNCS, for_each_in_parallel};
 use crate::store::paths::{chunk_directory, chunk_file_name, pack_directory, pack_path};
-use crate::store::types::error::{Error, Result, is_device_error, is_disk_full};
+use crate::store::types::error::{Error, Result, is_device_error, is_disk_full, with_retries};
 
 /// Maximum number of segments of a log, whichever release wrote it.
 const SEGMENTS_MAX: usize = 100;
@@ -67,7 +67,7 @@ pub(crate) struct Recovery<'a> {
     pub(crate) single_threaded: bool,
     /// Whether replicas may share files.
     pub(crate) has_links: bool,
-    /// How many attempts each chunk file or pack has failed.
+    /// How many attempts each file has failed.
     pub(crate) failures: Mutex<BTreeMap<PathBuf, u32>>,
 }
 
@@ -85,7 +85,7 @@ impl Recovery<'_> {
         }
     }
 
-    /// Does something with a file that the log has changes for. `None` if the file is given up.
+    /// Does something with a file of the log, or one that the log has changes for. `None` if the file is given up.
     fn with_needed_file<T>(
         &self,
         path: &Path,
@@ -128,9 +128,10 @@ impl Recovery<'_> {
         let page_cache_survived =
             header.as_ref().is_none_or(|header| header.clean || header.boot_id == self.boot_id);
         let names = ChunkFileNames::list(self.files, self.directory).map_err(failed)?;
-        let lacks_record = replay.as_ref().is_some_and(|replay| replay.first_lost.is_some());
+        let lacks_record = replay.as_ref().is_some_and(|replay| replay.lacks_record);
+        let keeps_unused = lacks_record || replay.as_ref().is_some_and(|replay| replay.lacks_next_file);
         let generation = self
-            .remove_unused_files(&chunks, &names, lacks_record)
+            .remove_unused_files(&chunks, &names, keeps_unused)
             .map_err(failed)?
             .max(header.as_ref().map_or(1, |header| header.generation));
         let may_have_lost_writes = replay
@@ -139,9 +140,8 @@ impl Recovery<'_> {
         // The new table replaces the log, after which no later start could tell.
         if may_have_lost_writes {
             let mut history = History::load(self.files, self.directory)?;
-            if !std::mem::replace(&mut history.may_have_lost_writes, true) {
-                history.save(self.files, self.directory).map_err(failed)?;
-            }
+            history.may_have_lost_writes = true;
+            history.save(self.files, self.directory).map_err(failed)?;
         }
         let chunks =
             self.restore_chunk_files(chunks, replay.as_mut(), &names, page_cache_survived).map_err(failed)?;
@@ -160,7 +160,7 @@ impl Recovery<'_> {
         };
         fault::try_at("store::recover::before_table").map_err(failed)?;
         let full_bytes = self.write_full_table(header, &chunks).map_err(failed)?;
-        let segments = self.reuse_or_replace_segments(found).map_err(failed)?;
+        let segments = self.reuse_or_replace_segments(&found).map_err(failed)?;
         let tables =
             Tables { number, life: self.life, boot_id: self.boot_id.clone(), full_bytes, changes_bytes: 0 };
         Ok(RecoveredDisk { chunks, segments, tables, next_sequence, generation, may_have_lost_writes })
@@ -170,27 +170,32 @@ impl Recovery<'_> {
         Error::failed(self.directory, "recovering", error)
     }
 
-    fn open_segments(&self) -> io::Result<Vec<Arc<Segment>>> {
-        let mut segments = Vec::new();
-        for index in 0..SEGMENTS_MAX {
-            let Some(segment) = Segment::open(self.files, self.directory, index)? else { break };
-            segments.push(Arc::new(segment));
+    fn open_segments(&self) -> io::Result<Segments> {
+        let names = self.files.list(self.directory)?;
+        let mut segments = Segments::new();
+        for index in (0..SEGMENTS_MAX).filter(|index| names.contains(&segment_name(*index))) {
+            let path = segment_path(self.directory, index);
+            match self.with_needed_file(&path, || with_retries(|| Segment::open(self.files, &path)))? {
+                Some(segment) => drop(segments.insert(index, Arc::new(segment))),
+                // The new log needs the name. If this fails too, no record has been given up yet.
+                None => self.files.rename(&path, &path.with_extension(KEPT_EXTENSION))?,
+            }
         }
         Ok(segments)
     }
 
-    /// Returns the old segments that the new log can reuse: those before the first one of another length.
+    /// Returns the old segments that the new log can reuse: those before the first one that is missing or has another length.
     /// Removes the others. Makes a new segment if none can be reused.
-    fn reuse_or_replace_segments(&self, found: Vec<Arc<Segment>>) -> io::Result<Vec<Arc<Segment>>> {
-        let count = found.len();
-        let fits = |(index, segment): &(usize, Arc<Segment>)| {
-            segment.bytes() == u64::from(self.segment_sizes.bytes_of(*index))
+    fn reuse_or_replace_segments(&self, found: &Segments) -> io::Result<Vec<Arc<Segment>>> {
+        let reusable = |index| {
+            found
+                .get(&index)
+                .filter(|segment| segment.bytes() == u64::from(self.segment_sizes.bytes_of(index)))
         };
-        let mut kept: Vec<Arc<Segment>> =
-            found.into_iter().enumerate().take_while(fits).map(|(_, segment)| segment).collect();
+        let mut kept: Vec<Arc<Segment>> = (0..SEGMENTS_MAX).map_while(reusable).cloned().collect();
         // Remove the last segment first, so that a crash leaves no gap in the names.
-        for index in (kept.len()..count).rev() {
-            self.files.remove(&segment_path(self.directory, index))?;
+        for (index, _) in found.range(kept.len()..).rev() {
+            self.files.remove(&segment_path(self.directory, *index))?;
         }
         if kept.is_empty() {
             let path = segment_path(self.directory, 0);
@@ -201,17 +206,21 @@ impl Recovery<'_> {
 
     fn replay_log(
         &self,
-        segments: Vec<Arc<Segment>>,
+        segments: Segments,
         header: &TableHeader,
         chunks: &mut ReplayedChunks,
     ) -> Result<Replay> {
         let damaged =
             || Error::Damaged { disk: self.directory.display().to_string(), what: "the log".into() };
         let failed = |error| self.recovery_error(&error);
-        let mut replay = Replay::scan(segments, header.life, header.log_from).map_err(failed)?;
+        let mut replay =
+            Replay::scan(segments, self.segment_sizes, header.life, header.log_from).map_err(failed)?;
         if let Some(sequence) = replay.first_lost {
             tracing::error!(disk = %self.directory.display(), sequence, "damaged log found: a replica may lack its last writes. \
                 Other replicas repair it; check the disk, and run `gfs fsck`");
+        } else if replay.lacks_record || !replay.ends_clean {
+            tracing::warn!(disk = %self.directory.display(), "the log's end is unfinished, damaged or missing: \
+                a chunk that has no other replica may lack its last writes");
         }
         // The records may be in the page cache only. Make them durable before changing or removing chunk files
         // because of them: otherwise a power cut could lose a record but keep its effect on the file
@@ -231,10 +240,10 @@ impl Recovery<'_> {
         &self,
         chunks: &ReplayedChunks,
         names: &ChunkFileNames,
-        lacks_record: bool,
+        keeps_unused: bool,
     ) -> io::Result<u64> {
         let discard = |path: &Path| {
-            if !lacks_record {
+            if !keeps_unused {
                 return self.files.remove(path);
             }
             let kept = path.with_extension(KEPT_EXTENSION);
@@ -266,12 +275,9 @@ impl Recovery<'_> {
         // Guard sent_and_overwritten: the kernel may still be sending blocks for the process that was killed.
         let is_all_lent = replay.is_some() && page_cache_survived;
         if let Some(replay) = replay {
-            survived.lacks_record = replay.first_lost.is_some();
+            survived.lacks_record = replay.lacks_record;
             survived.log = replay.ends_clean && !survived.lacks_record;
             self.write_logged_data(&mut chunks.changed, replay)?;
-        }
-        if !survived.log && !survived.lacks_record {
-            tracing::info!(disk = %self.directory.display(), "the log ends with an unfinished or damaged record");
         }
         self.sync_touched_packs(&chunks.changed)?;
         let (mut table, mut pack_lengths) = (ChunkTable::default(), BTreeMap::new());

@@ -13,10 +13,7 @@ use crate::store::files::File;
 use crate::store::formats::checksums;
 use crate::store::formats::records::{Change, Meta, PackPlace, Record};
 use crate::store::types::content::Content;
-use crate::store::types::error::is_device_error;
-
-/// How often a file is opened or read before the recovery fails.
-const ATTEMPTS: usize = 3;
+use crate::store::types::error::with_retries;
 
 /// Which data is known to have survived the end of the previous process.
 #[derive(Clone, Copy)]
@@ -45,14 +42,6 @@ pub(super) struct ReplayedChunk {
     pub(super) unreadable: bool,
     /// A record of this chunk is lost, so its later changes can't be applied.
     lacks_record: bool,
-}
-
-/// Repeats a call that fails, because a failing disk often answers the next attempt.
-pub(super) fn with_retries<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    (1..ATTEMPTS).fold(call(), |result, _| match result {
-        Err(error) if is_device_error(&error) => call(),
-        other => other,
-    })
 }
 
 /// Applies one record. `None` if it is invalid although its checksum matches.

@@ -6,7 +6,7 @@
 //! each is compared with the other members of its chunk before it serves anything.
 //!
 //! `history` is two lines: `gfs-history FORMAT CRC32` and JSON, whose checksum is in the first line. If the
-//! file is missing or damaged, the directory has no stamps, and its replicas are compared with other members.
+//! file is missing, damaged or unreadable, the directory has no stamps, and its replicas are compared with other members.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,8 +16,9 @@ use gfs_proto::files::replace_file_in;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Uuid};
 use serde::{Deserialize, Serialize};
 
-use crate::store::files::{Files, open_if_listed, read_all};
-use crate::store::types::error::{Error, Result};
+use super::table;
+use crate::store::files::{Files, Open, read_all};
+use crate::store::types::error::{Error, Result, is_device_error, with_retries};
 
 const NAME: &str = "history";
 const TEMPORARY: &str = "history.new";
@@ -56,14 +57,21 @@ impl History {
     pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Self> {
         let failed =
             |error: io::Error| Error::failed(directory, "reading the data directory's history file", &error);
-        let Some(file) = open_if_listed(files, directory, NAME).map_err(failed)? else {
-            return Ok(Self::default());
+        // The lost file may have recorded lost writes.
+        let lost = Self { may_have_lost_writes: true, ..Self::default() };
+        // Trust only the listing: a filesystem in trouble can say "not found" of a file that is there.
+        let names = files.list(directory).map_err(failed)?;
+        if !names.iter().any(|name| name == NAME) {
+            return Ok(if table::is_among(&names) { lost } else { Self::default() });
+        }
+        let history = match with_retries(|| read_all(&*files.open(&directory.join(NAME), Open::Existing)?)) {
+            Err(error) if is_device_error(&error) => None,
+            read => Self::parse(&read.map_err(failed)?),
         };
-        let history = Self::parse(&read_all(&*file).map_err(failed)?);
         if history.is_none() {
             tracing::warn!(disk = %directory.display(), "the file `history` is damaged: this disk's replicas will be compared with those on other servers");
         }
-        Ok(history.unwrap_or_default())
+        Ok(history.unwrap_or(lost))
     }
 
     fn parse(bytes: &[u8]) -> Option<Self> {
@@ -161,7 +169,8 @@ mod tests {
         .assert_eq(&text);
         assert_eq!(History::load(&files, directory).unwrap(), history);
         files.flip_bit(&path, 8 * 40);
-        assert_eq!(History::load(&files, directory).unwrap(), History::default());
+        let doubtful = History { may_have_lost_writes: true, ..History::default() };
+        assert_eq!(History::load(&files, directory).unwrap(), doubtful);
     }
 
     #[test]

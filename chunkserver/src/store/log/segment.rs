@@ -1,5 +1,6 @@
 //! Segments of a log, and the search for valid records in them after a crash.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,7 +8,8 @@ use std::sync::Arc;
 use gfs_proto::fault;
 use rustix::io::Errno;
 
-use crate::store::files::{File, Files, Open, open_if_listed, read_all};
+use super::sizes::SegmentSizes;
+use crate::store::files::{File, Files, Open, read_all};
 use crate::store::formats::records::{
     ALIGN, HEAD_BYTES, PartHead, parse_part, parse_part_with_life, part_bytes,
 };
@@ -23,6 +25,9 @@ const SECTOR_BYTES: usize = 4096;
 const BAD_SECTORS_MAX: usize = 8;
 /// How often a sector is read before it counts as bad.
 const SECTOR_ATTEMPTS: usize = 4;
+
+/// The files of a log, by the numbers in their names.
+pub(crate) type Segments = BTreeMap<usize, Arc<Segment>>;
 
 /// One file of the log, of fixed length.
 pub(crate) struct Segment {
@@ -44,8 +49,8 @@ impl Segment {
         }
         let file = files.open(&path, Open::Create)?;
         if let Err(error) = Self::fill_with_zeros(files, &path, &*file, bytes) {
-            // Remove the incomplete file, because it may use the last free space. If that fails, later starts
-            // ignore the file because it is too short.
+            // Remove the incomplete file, because it may use the last free space. If that fails, the next start
+            // removes the file because it is too short.
             files.remove(&path).unwrap_or_default();
             return Err(error);
         }
@@ -63,11 +68,9 @@ impl Segment {
         file.sync_all()?;
         path.parent().map_or(Ok(()), |directory| files.sync_directory(directory))
     }
-    /// Opens a segment, if there is one. If it is too short, its creation was interrupted.
-    pub(crate) fn open(files: &dyn Files, directory: &Path, index: usize) -> io::Result<Option<Self>> {
-        let Some(file) = open_if_listed(files, directory, &segment_name(index))? else { return Ok(None) };
-        let bytes = file.len()?;
-        Ok(Some(Self { path: segment_path(directory, index), file, bytes }))
+    pub(crate) fn open(files: &dyn Files, path: &Path) -> io::Result<Self> {
+        let file = files.open(path, Open::Existing)?;
+        Ok(Self { path: path.to_owned(), bytes: file.len()?, file })
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -112,6 +115,13 @@ impl Segment {
         }
         Ok(bytes)
     }
+    /// Whether zeros or an old record follow the log's newest record, which ends here. Anything else may be the damaged rest
+    /// of a newer one.
+    fn has_no_newer_record_at(&self, end: u64) -> io::Result<bool> {
+        let bytes = read_all(&*self.file)?;
+        let rest = usize::try_from(end).ok().and_then(|at| bytes.get(at..)).unwrap_or_default();
+        Ok(rest.iter().take(HEAD_BYTES).all(|byte| *byte == 0) || parse_part(rest).is_some())
+    }
     /// Reads a range and writes the same bytes again.
     fn rewrite_range(&self, start: u64, end: u64) -> Result<()> {
         let mut window = vec![0; usize::try_from(WINDOW_BYTES.min(end - start)).unwrap_or(0)];
@@ -141,27 +151,36 @@ struct PartPosition {
     sequence: u64,
     part: u16,
     last: bool,
-    segment: u32,
+    segment: usize,
     offset: u64,
     length: u32,
+}
+
+impl PartPosition {
+    fn end(&self) -> u64 {
+        self.offset + part_bytes(self.length as usize) as u64
+    }
 }
 
 /// The records that the previous process wrote to the log, in order. They all have the same
 /// `life`: a random id that is chosen each time the log is opened.
 pub(crate) struct Replay {
-    segments: Vec<Arc<Segment>>,
+    segments: Segments,
     places: Vec<PartPosition>,
     next: usize,
     /// One more than the highest sequence number that the previous process wrote to the log. Records after a gap
     /// count too, although they are not replayed.
     pub(crate) next_unused_sequence: u64,
-    /// Whether the log ends cleanly ([`ends_clean`]). Otherwise its last records may be lost, even if they
-    /// were durable.
+    /// Whether the log ends cleanly. Otherwise its last records may be lost, even if they were durable.
     pub(crate) ends_clean: bool,
     /// The first record that was durable, but is damaged. Later records are replayed without it.
     pub(crate) first_lost: Option<u64>,
+    /// Whether there is such a record, or a file that the log has reached is missing or too short.
+    pub(crate) lacks_record: bool,
+    /// Whether the log ends with a full file, and the next one is missing or too short. It may never have been made.
+    pub(crate) lacks_next_file: bool,
     window: Vec<u8>,
-    window_at: (u32, u64),
+    window_at: (usize, u64),
 }
 
 impl Replay {
@@ -171,37 +190,42 @@ impl Replay {
     /// Each part of a record has a checksum, so the parts that are found are intact. The log ends before the first
     /// missing record, unless a later record says that it was durable. Then the log is damaged, not just cut
     /// short by the crash (trap T32).
-    pub(crate) fn scan(segments: Vec<Arc<Segment>>, life: u64, from: u64) -> io::Result<Self> {
+    pub(crate) fn scan(segments: Segments, sizes: SegmentSizes, life: u64, from: u64) -> io::Result<Self> {
         let mut places = Vec::new();
-        let mut beyond = from;
         let mut durable = 0;
-        // The end of the newest record before `from`: the log continues there.
-        let mut before = (0, (0, 0));
-        for (index, segment) in (0u32..).zip(&segments) {
+        let mut newest: Option<PartPosition> = None;
+        for (index, segment) in &segments {
             let bytes = segment.read_and_replace_bad_sectors()?;
             for_each_part(&bytes, life, |offset, head| {
-                beyond = beyond.max(head.sequence + 1);
-                if head.sequence < from && head.last && head.sequence >= before.0 {
-                    before = (head.sequence, (index, offset + part_bytes(head.length as usize) as u64));
+                let PartHead { sequence, part, last, length, .. } = head;
+                let place = PartPosition { sequence, part, last, segment: *index, offset, length };
+                if newest.is_none_or(|newest| (newest.sequence, newest.part) < (sequence, part)) {
+                    newest = Some(place);
                 }
-                if head.sequence >= from {
+                if sequence >= from {
                     durable = durable.max(head.durable);
-                    let PartHead { sequence, part, last, length, .. } = head;
-                    places.push(PartPosition { sequence, part, last, segment: index, offset, length });
+                    places.push(place);
                 }
             });
         }
         places.sort_unstable_by_key(|place| (place.sequence, place.part));
         let (places, first_lost) = whole_records(&places, from, durable);
-        let last = places.last();
-        let last = last.map(|place| (place.segment, place.offset + part_bytes(place.length as usize) as u64));
-        let (last_segment, last_end) = last.unwrap_or(before.1);
-        let ends_clean = ends_clean(&segments, last_segment, last_end)?;
+        let sequence_after =
+            |place: Option<&PartPosition>| place.map_or(from, |it| from.max(it.sequence + 1));
+        let next_unused_sequence = sequence_after(newest.as_ref());
+        let (last, end) = newest.map_or((0, 0), |place| (place.segment, place.end()));
+        // After a full segment the log may have gone on in any other one, so its end is never clean.
+        let unfinished = segments.get(&last).filter(|it| end + (HEAD_BYTES + ALIGN) as u64 <= it.bytes);
+        let ends_clean = next_unused_sequence == sequence_after(places.last())
+            && unfinished.map_or(Ok(false), |segment| segment.has_no_newer_record_at(end))?;
+        let is_lost = |index| segments.get(&index).is_none_or(|it| it.bytes < sizes.bytes_of(index).into());
         Ok(Self {
+            lacks_record: first_lost.is_some() || (0..=last).any(is_lost),
+            lacks_next_file: unfinished.is_none() && last + 1 < sizes.count_max() && is_lost(last + 1),
             segments,
             places,
             next: 0,
-            next_unused_sequence: beyond,
+            next_unused_sequence,
             ends_clean,
             first_lost,
             window: Vec::new(),
@@ -212,9 +236,9 @@ impl Replay {
     /// Makes the valid records durable. They are written again: after a failed sync the kernel considers
     /// their pages written, and the next sync skips them (trap T32). Rewriting equal bytes can't damage them.
     pub(crate) fn make_durable(&self) -> Result<()> {
-        for (index, segment) in (0u32..).zip(&self.segments) {
-            let here = || self.places.iter().filter(|place| place.segment == index);
-            let ends = here().map(|place| place.offset + part_bytes(place.length as usize) as u64);
+        for (index, segment) in &self.segments {
+            let here = || self.places.iter().filter(|place| place.segment == *index);
+            let ends = here().map(PartPosition::end);
             if let (Some(start), Some(end)) = (here().map(|place| place.offset).min(), ends.max()) {
                 // Also rewrite the zeros after the last record, which mark the end of the log.
                 segment.rewrite_range(start, end + HEAD_BYTES as u64)?;
@@ -248,7 +272,7 @@ impl Replay {
         if segment != place.segment || from < start || end > start + self.window.len() as u64 {
             let bytes = WINDOW_BYTES.max(u64::from(place.length));
             self.window = vec![0; usize::try_from(bytes).unwrap_or(usize::MAX)];
-            let read = self.segments[place.segment as usize].file.read_at(&mut self.window, from)?;
+            let read = self.segments[&place.segment].file.read_at(&mut self.window, from)?;
             self.window.truncate(read);
             self.window_at = (place.segment, from);
         }
@@ -285,25 +309,6 @@ fn whole_records(places: &[PartPosition], from: u64, durable: u64) -> (Vec<PartP
         next = sequence.saturating_add(1);
     }
     (kept, first_lost.or((durable >= next).then_some(next)))
-}
-
-/// Whether the log ends cleanly: its last record is followed by zeros or by an old record. Anything else may
-/// be the damaged rest of a newer record. If the segment is full, the newer record would be in another
-/// segment, so all others are checked.
-fn ends_clean(segments: &[Arc<Segment>], index: u32, end: u64) -> io::Result<bool> {
-    let nothing = |segment: &Segment, at: u64| -> io::Result<bool> {
-        let bytes = read_all(&*segment.file)?;
-        let rest = usize::try_from(at).ok().and_then(|at| bytes.get(at..)).unwrap_or_default();
-        // A valid record at this position is an old one: from another opening of the log, or from before the
-        // first needed record.
-        Ok(rest.iter().take(HEAD_BYTES).all(|byte| *byte == 0) || parse_part(rest).is_some())
-    };
-    let Some(segment) = segments.get(index as usize) else { return Ok(true) };
-    if end + (HEAD_BYTES + ALIGN) as u64 <= segment.file.len()? {
-        return nothing(segment, end);
-    }
-    let others = segments.iter().zip(0..).filter(|(_, other)| *other != index);
-    others.map(|(segment, _)| nothing(segment, 0)).try_fold(true, |all, one| Ok(all && one?))
 }
 
 /// Calls `found` for every part of a record in a segment that has this `life`, the log's random id. Client data

@@ -1,8 +1,11 @@
 //! One damaged file never closes a disk, and never makes a replica look more complete than it is.
 
+use std::path::Path;
+
 use gfs_memory_files::{Fault, FileOperation};
 use rustix::io::Errno;
 
+use super::formats::records::{ALIGN, HEAD_BYTES, parse_part, part_bytes};
 use super::*;
 
 const CHUNKS: u64 = 12;
@@ -198,4 +201,186 @@ fn unsynced_writes_are_compared_after_any_crash() {
     });
     let store = open_in(&files, 2).unwrap();
     assert_eq!([99, 1].map(|chunk| store.may_lack_last_mutations(handle(chunk))), [true, false]);
+}
+
+/// A store that was killed after appends of these lengths to one chunk. A checkpoint precedes the last one, if asked for.
+fn killed_after_appends(lengths: &[usize], has_checkpoint: bool) -> MemoryFiles {
+    let (memory, files) = memory();
+    let store = open_in(&files, 1).unwrap();
+    store.create(handle(1), version(1)).unwrap();
+    for (serial, length) in (1..).zip(lengths) {
+        if has_checkpoint && serial == lengths.len() as u64 {
+            let kind = background::checkpoint::CheckpointKind::Periodic;
+            background::checkpoint::checkpoint(&store.inner.disks[0], kind).unwrap();
+        }
+        store.apply(handle(1), &append(serial, pattern(*length, serial))).unwrap().wait().unwrap();
+    }
+    memory.die_after(0);
+    drop(store);
+    memory.kill();
+    memory
+}
+
+/// Where the parts of records begin in a file of the log that was not reused, and where the last one ends.
+fn part_offsets(bytes: &[u8]) -> Vec<usize> {
+    let next = |at: &usize| Some(at + part_bytes(parse_part(&bytes[*at..])?.length as usize));
+    std::iter::successors(Some(0), next).collect()
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Damage {
+    Removed,
+    CutAt(usize),
+    FlippedAt(usize),
+    BadSectorAt(usize),
+}
+
+impl Damage {
+    fn all_of(bytes: &[u8]) -> Vec<Self> {
+        let starts = part_offsets(bytes).into_iter();
+        let places = starts.flat_map(|at| [at, at + HEAD_BYTES + ALIGN]).filter(|at| *at < bytes.len());
+        let kinds = places.flat_map(|at| [Self::CutAt(at), Self::FlippedAt(at), Self::BadSectorAt(at)]);
+        kinds.chain([Self::Removed]).collect()
+    }
+
+    fn apply(self, memory: &MemoryFiles, path: &Path) {
+        match self {
+            Self::Removed => memory.remove(path).unwrap(),
+            Self::CutAt(at) => memory.open(path, files::Open::Existing).unwrap().set_len(at as u64).unwrap(),
+            Self::FlippedAt(at) => memory.flip_bit(path, 8 * at as u64),
+            Self::BadSectorAt(at) => memory.break_sector(path, at),
+        }
+    }
+}
+
+#[test]
+fn no_damage_to_a_file_of_the_log_hides_a_loss() {
+    let first = killed_after_appends(&[30_000, 30_000], false).file_content("/disk/log-00".as_ref()).unwrap();
+    let [.., start, end] = part_offsets(&first)[..] else { panic!("the log has no record") };
+    let filling = first.len() - end - (end - start - 30_000);
+    // The last record lies in the first file, spans two, begins the second, lies in the second, and spans the next two.
+    let logs: [&[usize]; 5] = [&[100], &[9_000], &[filling, 100], &[9_000, 100], &[40_000, 40_000]];
+    let (mut losses, mut hidden) = (0, Vec::new());
+    for (rest, has_checkpoint) in logs.into_iter().flat_map(|rest| [(rest, false), (rest, true)]) {
+        let lengths = [&[30_000, 30_000], rest].concat();
+        let all: Vec<u8> = (1..).zip(&lengths).flat_map(|(seed, length)| pattern(*length, seed)).collect();
+        let original = killed_after_appends(&lengths, has_checkpoint);
+        let intact = open_in(&(Arc::new(original.duplicate()) as Arc<dyn Files>), 2).unwrap();
+        assert!(!intact.may_lack_last_mutations(handle(1)), "{rest:?}: an intact log raises no doubt");
+        for path in original.paths().iter().filter(|path| path.to_string_lossy().contains("/log-")) {
+            for damage in Damage::all_of(&original.file_content(path).unwrap()) {
+                let case = format!("{rest:?}, checkpoint: {has_checkpoint}, {path:?}: {damage:?}");
+                let memory = original.duplicate();
+                damage.apply(&memory, path);
+                let files: Arc<dyn Files> = Arc::new(memory);
+                let store = open_in(&files, 2).unwrap_or_else(|error| panic!("{case}: {error}"));
+                if store.state(handle(1)).is_ok() && !whole(&store, handle(1)).is_ok_and(|bytes| bytes == all)
+                {
+                    losses += 1;
+                    hidden.extend((!store.may_lack_last_mutations(handle(1))).then_some(case));
+                }
+            }
+        }
+    }
+    assert!(losses > 0 && hidden.is_empty(), "of {losses} losses: {hidden:#?}");
+}
+
+#[test]
+fn unknown_file_is_kept_if_a_file_of_the_log_is_lost() {
+    let original = killed_after_appends(&[30_000, 30_000, 9_000], false);
+    for name in ["log-00", "log-01"] {
+        for damage in [Damage::Removed, Damage::CutAt(0), Damage::CutAt(1000)] {
+            let memory = original.duplicate();
+            let unknown = directory().join("chunks/0000000000000063-63");
+            memory.open(&unknown, files::Open::Create).unwrap();
+            damage.apply(&memory, &directory().join(name));
+            open_in(&(Arc::new(memory.clone()) as Arc<dyn Files>), 2).unwrap();
+            assert!(memory.file_content(&unknown.with_extension("kept")).is_some(), "{name}: {damage:?}");
+        }
+    }
+}
+
+#[test]
+fn log_file_that_cannot_be_opened_closes_no_disk() {
+    let kind = background::checkpoint::CheckpointKind::Periodic;
+    let (original, _) =
+        killed(|store| background::checkpoint::checkpoint(&store.inner.disks[0], kind).unwrap());
+    let log = directory().join("log-00");
+    // A start tries nine times.
+    for failures in 1..=9 {
+        let memory = original.duplicate();
+        memory.inject(Fault::new(&[FileOperation::Open], Errno::IO).in_paths("/log-00").times(failures));
+        let store = open_in(&(Arc::new(memory.clone()) as Arc<dyn Files>), 2).unwrap();
+        let is_given_up = failures == 9;
+        for chunk in 1..=CHUNKS {
+            let found = (is_whole(&store, chunk), store.may_lack_last_mutations(handle(chunk)));
+            assert_eq!(found, (!is_given_up, is_given_up), "{failures}");
+        }
+        let kept = memory.file_content(&log.with_extension("kept"));
+        assert!(kept == original.file_content(&log).filter(|_| is_given_up), "{failures}");
+    }
+}
+
+#[test]
+fn damaged_history_closes_no_disk_and_forgets_no_loss() {
+    let (original, files) = killed(|_| ());
+    damage_record(&original, 3);
+    open_in(&files, 2).unwrap().close().unwrap();
+    for damage in [Damage::FlippedAt(40), Damage::CutAt(0), Damage::Removed, Damage::BadSectorAt(0)] {
+        let memory = original.duplicate();
+        damage.apply(&memory, &directory().join("history"));
+        let files: Arc<dyn Files> = Arc::new(memory);
+        for seed in 3..=4 {
+            let store = open_in(&files, seed).unwrap();
+            assert!(is_whole(&store, 1) && store.may_lack_last_mutations(handle(5)), "{damage:?}");
+            store.close().unwrap();
+        }
+    }
+}
+
+#[test]
+fn passing_read_error_does_not_cost_the_history() {
+    let (memory, files) = killed(|_| ());
+    memory.inject(Fault::new(&[FileOperation::Read], Errno::IO).in_paths("/history").times(2));
+    assert_eq!(open_in(&files, 2).unwrap().directories()[0].stamps.len(), 2);
+}
+
+#[test]
+fn flipped_format_number_neither_lowers_the_format_nor_stops_the_server() {
+    let abilities = |it: &IdentityFile| [it.allows_packs, it.has_links, it.has_shards];
+    for count in 0..=3 {
+        let (original, _) = killed(|_| ());
+        let mut identity = IdentityFile::load(&original, &directory()).unwrap().unwrap();
+        (identity.allows_packs, identity.has_links, identity.has_shards) = (count > 0, count > 1, count > 2);
+        identity.save(&original, &directory()).unwrap();
+        for (name, bit) in (0..8).flat_map(|bit| [("identity", bit), ("identity.copy", bit)]) {
+            let memory = original.duplicate();
+            memory.flip_bit(&directory().join(name), 8 * "gfs-chunkserver ".len() as u64 + bit);
+            open_in(&(Arc::new(memory.clone()) as Arc<dyn Files>), 2).unwrap();
+            let repaired = IdentityFile::load(&memory, &directory()).unwrap().unwrap();
+            assert!(abilities(&repaired) >= abilities(&identity), "{count}: bit {bit} of {name}");
+        }
+    }
+}
+
+#[test]
+fn newer_format_is_refused_whatever_its_copy_says() {
+    let (memory, files) = killed(|_| ());
+    let (path, copy) = (directory().join("identity"), directory().join("identity.copy"));
+    let mut identity = IdentityFile::load(&memory, &directory()).unwrap().unwrap();
+    identity.has_shards = true;
+    let [older, mut newer] = [(); 2].map(|()| {
+        identity.save(&memory, &directory()).unwrap();
+        memory.file_content(&path).unwrap()
+    });
+    newer["gfs-chunkserver ".len()] += 1;
+    files.open(&path, files::Open::Existing).unwrap().write_at(&newer, 0).unwrap();
+    // A crash may leave no copy, a part of it, or that of the previous file.
+    for content in [None, Some(&newer[..20]), Some(&older[..]), Some(&newer[..])] {
+        files.remove(&copy).unwrap_or_default();
+        if let Some(content) = content {
+            files.open(&copy, files::Open::Create).unwrap().write_at(content, 0).unwrap();
+        }
+        assert!(matches!(open_in(&files, 2), Err(Error::NewerFormat { .. })), "{content:?}");
+    }
 }

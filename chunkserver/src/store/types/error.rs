@@ -10,6 +10,8 @@ use super::permission_hint;
 
 /// The `what` of [`Error::Busy`] if the process or the machine has too many open files.
 pub(crate) const OPEN_FILES: &str = "the table of open files";
+/// How often [`with_retries`] makes a call.
+const ATTEMPTS: usize = 3;
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -201,4 +203,12 @@ pub(crate) fn is_device_error(error: &io::Error) -> bool {
 /// Whether the disk is full, or the quota used up.
 pub(crate) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Repeats a call that fails, because a failing disk often answers the next attempt.
+pub(crate) fn with_retries<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    (1..ATTEMPTS).fold(call(), |result, _| match result {
+        Err(error) if is_device_error(&error) => call(),
+        other => other,
+    })
 }
