@@ -193,6 +193,7 @@ impl Stage {
                     index,
                     appended: None,
                     allows_links: false,
+                    lost_blocks: Default::default(),
                 };
                 let source = before.iter().find(|state| state.handle.raw() == handle);
                 let is_new = before.iter().all(|state| state.handle.raw() != copy);

@@ -1,5 +1,6 @@
 //! The leader's orders about one chunk: storing a version, activation, exclusion, local copy (docs/develop/protocol.md).
 
+use gfs_proto::blocks::BlockSet;
 use gfs_proto::id::{
     ChunkHandle, ChunkIndex, ChunkVersion, DataId, EntryId, RequestId, Serial, ServerId, Uuid,
 };
@@ -223,7 +224,11 @@ pub(super) fn parse_copy(
     // Guard order_of_other_group: for the same reason, the copy must not have another group's handle.
     server.check_owns(handle)?;
     let place = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
-    let options = CopyOptions { length: request.length, place: Some(place).filter(|_| request.file != 0) };
+    let options = CopyOptions {
+        length: request.length,
+        place: Some(place).filter(|_| request.file != 0),
+        lost_blocks: BlockSet::from_bitmap(&request.lost_blocks),
+    };
     Ok((VersionedChunk { handle, version }, options))
 }
 

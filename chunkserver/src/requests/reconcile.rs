@@ -195,7 +195,9 @@ async fn reconcile_members(
         adopted?;
         let replica = state.replica(chunk.handle)?;
         replica.mark_reconciled(version)?;
-        Ok(replica.summary().end)
+        let end = replica.summary().end;
+        state.gaps = gaps.clone();
+        Ok(end)
     })
 }
 

@@ -112,6 +112,10 @@ fn order_and_apply(
     let order = match decision {
         Decision::Known(outcome) => return Ok(MutationStep::Reply(outcome)),
         Decision::Sealed(seal) => return Ok(MutationStep::Sealed(seal)),
+        // Nobody could read the record there, so it goes to the next chunk.
+        Decision::Ordered(order) if appends_to_lost_block(server, chunk, state, &order) => {
+            OrderedMutation { kind: MutationKind::Seal, length: 0, request: None, ..order }
+        }
         Decision::Ordered(order) | Decision::Seal(order) => order,
     };
     let payload = if order.length == 0 { Payload::default() } else { payload? };
@@ -135,6 +139,19 @@ fn order_and_apply(
     server.reports.record_lease_use(chunk.handle, version, server.now());
     let outgoing = OutgoingMutation { order, version, ticket, others, committed, payload };
     Ok(MutationStep::Send(Box::new(outgoing)))
+}
+
+/// Whether an append would extend a block that no repair can mend. One that is only unreadable may come back.
+fn appends_to_lost_block(
+    server: &Chunkserver,
+    chunk: &Chunk,
+    state: &State,
+    order: &OrderedMutation,
+) -> bool {
+    let block = order.offset / BLOCK_BYTES;
+    order.kind == MutationKind::Append
+        && state.gaps.contains(block)
+        && server.store.condition(chunk.handle).bad.corrupt.contains(block)
 }
 
 fn apply_to_store(server: &Chunkserver, handle: ChunkHandle, mutation: &Mutation) -> Result<Ticket> {

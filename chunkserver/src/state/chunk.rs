@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::Shared;
+use gfs_proto::blocks::BlockSet;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial, Uuid};
 use gfs_proto::net::blocking;
 use gfs_proto::{Error, Result};
@@ -64,6 +65,8 @@ pub(crate) struct State {
     tickets: VecDeque<(Serial, Shared<Ticket>)>,
     /// The last reconciliation that this server has started.
     pub(crate) reconciling: Option<(ChunkVersion, ReconcileReceiver)>,
+    /// The blocks that no member could supply when this server last reconciled the chunk.
+    pub(crate) gaps: BlockSet,
     /// The newest version whose content is being adopted.
     pub(crate) adopting: Option<ChunkVersion>,
     /// Set when this `Chunk` was removed from the server's table of chunks.

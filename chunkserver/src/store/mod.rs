@@ -331,7 +331,7 @@ impl Store {
     /// Copies a replica to a new handle, durably. The replica must not be mutated meanwhile. Repeating the
     /// call changes nothing.
     /// Fails with [`Error::VersionMismatch`], [`Error::NotAdopted`] if the source lacks that version; [`Error::Corrupt`] and
-    /// [`Error::Unreadable`] if a block to copy is bad; [`Error::OutOfRange`] if the copy would be longer than a chunk; [`Error::DiskFull`].
+    /// [`Error::Unreadable`] if a block to copy is bad, and not one of the lost blocks; [`Error::OutOfRange`] if the copy would be longer than a chunk; [`Error::DiskFull`].
     pub fn copy(
         &self,
         source: VersionedChunk,

@@ -2,11 +2,12 @@
 //! first bytes for a truncated file.
 
 use bytes::Bytes;
+use gfs_proto::blocks::BlockSet;
 use gfs_proto::fault;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
 use gfs_proto::size::BLOCK_BYTES;
 
-use super::adopt::Origin;
+use super::adopt::{KnownBlocks, Origin};
 use crate::store::Store;
 use crate::store::formats::checksums;
 use crate::store::types::content::{Content, Membership, REQUESTS_MAX, ReplicaState};
@@ -22,17 +23,19 @@ pub struct VersionedChunk {
     pub version: ChunkVersion,
 }
 
-#[derive(Clone, Copy, Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct CopyOptions {
     /// The copy is truncated, or extended with zeros, to this many bytes. `None` copies all.
     pub length: Option<u32>,
     /// The file that gets the copy, and the index of the chunk in that file.
     pub place: Option<(EntryId, ChunkIndex)>,
+    /// The blocks that are corrupt in all replicas. The copy may lack them, too.
+    pub lost_blocks: BlockSet,
 }
 
 impl CopyOptions {
     /// The request ids that a copy takes over from its original, with its own place among them.
-    pub(crate) fn requests_of_copy(self, original: &Requests, copy: ChunkHandle) -> Requests {
+    pub(crate) fn requests_of_copy(&self, original: &Requests, copy: ChunkHandle) -> Requests {
         let mut requests =
             self.length.map_or_else(|| original.clone(), |length| original.truncated_to(length));
         requests.set_file_position(self.place.filter(|_| requests.len() < REQUESTS_MAX));
@@ -68,7 +71,7 @@ pub(crate) fn copy(
     }
     let content = store.content(handle)?;
     let mut kept = match options.length {
-        Some(length) => resized_content(store, handle, &content, length)?,
+        Some(length) => resized_content(store, handle, &content, length, &options.lost_blocks)?,
         None => Content { block_crcs: content.block_crcs.clone(), requests: Requests::default(), ..content },
     };
     kept.requests = options.requests_of_copy(&content.requests, target.handle);
@@ -80,7 +83,15 @@ pub(crate) fn copy(
     }
     store.store_version(target.handle, target.version, Membership::Joiner)?;
     fault::at("store::copy::begin");
-    let mut adoption = store.begin_adoption(target.handle, target.version, kept, Origin::Unknown)?;
+    // A lost block that is intact again is copied, unless the copy has another checksum for it.
+    let is_gap = |block: &u32| {
+        kept.block_crcs.get(*block as usize) != content.block_crcs.get(*block as usize)
+            || matches!(store.read(handle, checksums::start_of(*block), 1), Err(Error::Corrupt { .. }))
+    };
+    let known =
+        KnownBlocks { gaps: options.lost_blocks.iter().filter(is_gap).collect(), ..KnownBlocks::default() };
+    let mut adoption =
+        store.begin_adoption_with(target.handle, target.version, kept, Origin::Unknown, known)?;
     for range in adoption.missing_ranges() {
         for at in range.clone().step_by(PIECE_BYTES as usize) {
             let length = PIECE_BYTES.min(range.end - at);
@@ -109,7 +120,13 @@ pub(crate) fn copy(
 
 /// The replica's content without its requests, truncated or extended with zeros to this length. The copy takes
 /// appends, even if the chunk was sealed.
-fn resized_content(store: &Store, handle: ChunkHandle, content: &Content, length: u32) -> Result<Content> {
+fn resized_content(
+    store: &Store,
+    handle: ChunkHandle,
+    content: &Content,
+    length: u32,
+    lost_blocks: &BlockSet,
+) -> Result<Content> {
     let limit = store.find(handle)?.0.options.chunk_bytes_max.raw();
     if length > limit {
         return Err(Error::OutOfRange { handle, offset: 0, length: length.into(), end: limit.into() });
@@ -123,8 +140,13 @@ fn resized_content(store: &Store, handle: ChunkHandle, content: &Content, length
         block_crcs.truncate(length.div_ceil(BLOCK_BYTES) as usize);
         let start = checksums::start_of(checksums::block_of(length));
         if let Some(last) = block_crcs.last_mut().filter(|_| start < length && length < content.length) {
-            // Reading verifies the whole block against its stored checksum.
-            *last = crc32fast::hash(&store.read(handle, start, length - start)?.data);
+            *last = if lost_blocks.contains(checksums::block_of(length)) {
+                // The true checksum is unknown. All members take this one, which the zeros of a gap never match.
+                !crc32fast::hash(&vec![0; (length - start) as usize])
+            } else {
+                // Reading verifies the whole block against its stored checksum.
+                crc32fast::hash(&store.read(handle, start, length - start)?.data)
+            };
         }
     }
     Ok(Content { length, block_crcs, requests: Requests::default(), sealed: false, serial: content.serial })

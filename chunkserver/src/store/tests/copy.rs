@@ -96,7 +96,29 @@ fn short_copy_can_be_far_into_its_file() {
     let (_, files) = memory();
     let (store, bytes) = source(&files);
     let place = Some((gfs_proto::id::EntryId::from_raw(9), gfs_proto::id::ChunkIndex::from_raw(3)));
-    store.copy(at(1, 1), at(2, 1), CopyOptions { length: Some(2), place }).unwrap();
+    store.copy(at(1, 1), at(2, 1), CopyOptions { place, ..first_bytes(2) }).unwrap();
     assert_eq!(whole(&store, handle(2)).unwrap(), bytes.slice(..2));
     assert_eq!(store.content(handle(2)).unwrap().requests.file_position(), place);
+}
+
+#[test]
+fn lost_blocks_stay_lost_in_a_copy_and_intact_ones_are_kept() {
+    let (memory, files) = memory();
+    let (store, bytes) = source(&files);
+    memory.flip_bit(&chunk_path(&memory), 70_000 * 8);
+    // The first block is intact again.
+    let lost = |length| CopyOptions { length, lost_blocks: [0, 1].into_iter().collect(), place: None };
+    let lengths = [None, Some(BLOCK_BYTES + 4), Some(150_000), Some(300_000)];
+    for (copy, length) in (2..).zip(lengths) {
+        assert!(store.copy(at(1, 1), at(copy, 1), lost(length)).unwrap().corrupt, "{length:?}");
+    }
+    memory.die_after(0);
+    drop(store);
+    memory.cut_power(&SeededRandom::new(7));
+    let store = open_in(&files, 2).unwrap();
+    for copy in (2..).take(lengths.len()).map(handle) {
+        assert_eq!(store.verify(copy).unwrap(), [1]);
+        assert_eq!(store.read(copy, 0, BLOCK_BYTES).unwrap().data, bytes[..BLOCK_BYTES as usize]);
+        assert_eq!(store.read(copy, BLOCK_BYTES, 1).unwrap_err(), Error::Corrupt { handle: copy, block: 1 });
+    }
 }

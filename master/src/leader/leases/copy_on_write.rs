@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gfs_plan::health::ReplicaState;
+use gfs_proto::blocks::BlockSet;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
+use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault, pb};
 use gfs_state::chunks::copy_on_write::is_shared;
@@ -16,7 +19,7 @@ use gfs_state::{Applied, Chunk, Command, Rejected};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::cluster::Reign;
+use crate::cluster::{Reign, corrupt_in_all};
 use crate::leader::busy_error;
 use crate::leader::grants::forms::pieces::PieceOrders;
 use crate::leader::grants::forms::{DecodePurpose, decode_on_servers};
@@ -160,7 +163,7 @@ impl Copies {
     /// Whether a chunk must not be written in place.
     pub(crate) fn needs_copy(&self, chunk: &Chunk, file: EntryId) -> Result<bool> {
         // Guard backup_has_snapshot: a chunk that was ever shared is copied, too. A backup may still have the snapshot, which
-        // would show the new writes after a restore. A chunk with a lost block is the exception, because it can't be copied.
+        // would show the new writes after a restore. A chunk with gaps is the exception, because its copy may have to wait for a disk.
         let has_gaps = || {
             chunk.coded().is_none()
                 && self
@@ -272,6 +275,13 @@ impl Copies {
     ) -> Result<Vec<ServerId>> {
         let CopySource { chunk, version, length, position: ChunkPosition { file, index }, appended } =
             original;
+        let lost_blocks = self.lost_blocks(&original);
+        // Fail early: no server would append to a lost block.
+        if let Some(block) = appended.and(length).map(|end| end / BLOCK_BYTES)
+            && lost_blocks.contains(block)
+        {
+            return Err(Error::Corrupt { handle: chunk.handle, block });
+        }
         let request = pb::CopyReplicaRequest {
             head: None,
             handle: chunk.handle.raw(),
@@ -283,6 +293,7 @@ impl Copies {
             index: index.raw(),
             appended: appended.cloned(),
             allows_links: read::cluster_level(&*self.context.log.view())? >= SHARED_FILES_LEVEL,
+            lost_blocks: lost_blocks.bitmap().to_vec().into(),
         };
         let expected = length.map(|length| length.saturating_add(appended.map_or(0, |meta| meta.length)));
         // Guard original_turned_back: the original stays coded. A write to a copy must not weaken or inflate a snapshot or a
@@ -327,6 +338,22 @@ impl Copies {
             return Err(Error::NoReplica { handle: chunk.handle });
         }
         Ok(members)
+    }
+
+    /// The blocks that a copy may lack. A member that is silent, or can't read a block for now, may still have it.
+    fn lost_blocks(&self, original: &CopySource<'_>) -> BlockSet {
+        self.context.soft.with(|cluster, view, now| {
+            let mut replicas = cluster.known_replicas(original.chunk, view, now);
+            // A truncation deletes the original, also on former members, which may have the only intact block.
+            replicas.retain(|it| {
+                it.may_have_blocks()
+                    || (original.length.is_some() && !it.member && it.state != ReplicaState::Missing)
+            });
+            for former in replicas.iter_mut().filter(|it| !it.member) {
+                former.bad_blocks = cluster.servers.bad_blocks(former.server, original.chunk.handle).cloned();
+            }
+            corrupt_in_all(replicas.iter())
+        })
     }
 
     /// Starts the first grant of a chunk made by copy on write or truncation. Until this grant, the copy refers to

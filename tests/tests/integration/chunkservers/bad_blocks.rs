@@ -3,6 +3,7 @@
 
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::ensure;
 use gfs_client::fs::{ErrorKind, Gfs};
@@ -17,6 +18,8 @@ use crate::monitoring::slow_requests::FrozenDisk;
 use crate::{chunkserver_at, complaint, run_once, until_printed};
 
 const BLOCK: usize = 65_536;
+/// For calls that must fail. Long enough for several grants.
+const SHORT_PATIENCE: Duration = Duration::from_secs(5);
 
 fn random_bytes(length: usize, seed: u64) -> Vec<u8> {
     let mut bytes = vec![0; length];
@@ -137,6 +140,121 @@ async fn the_rest_of_a_file_with_lost_blocks_is_salvaged() {
     [2, 3].into_iter().for_each(|block| flip_block(&replicas[0], block));
     until_printed(&cluster, "fsck", &["0 lost, 0 damaged"]).await;
     assert!(fs.read("/f").await.unwrap() == bytes);
+}
+
+/// Checks that a file begins with these bytes, except that reading the `lost` blocks fails.
+async fn assert_lacks_only(fs: &Gfs, path: &str, bytes: &[u8], lost: &[usize]) {
+    let file = fs.open(path).await.unwrap();
+    for (block, expected) in bytes.chunks(BLOCK).enumerate() {
+        let read = file.read_at((block * BLOCK) as u64, expected.len() as u64).await;
+        let wanted = if lost.contains(&block) { Err(ErrorKind::Damaged) } else { Ok(true) };
+        assert_eq!(
+            read.map(|read| read == expected).map_err(|error| error.kind()),
+            wanted,
+            "{path}, {block}"
+        );
+    }
+}
+
+/// Stores a file with each replication. Its second block and its unfinished last one are lost.
+async fn files_with_lost_blocks(cluster: &Cluster, fs: &Gfs) -> ([&'static str; 2], Vec<u8>) {
+    let (paths, bytes) = (["/one", "/three"], random_bytes(3 * BLOCK + 1000, 10));
+    for (path, replication) in paths.into_iter().zip([1, 3]) {
+        fs.upload(path, &bytes[..BLOCK * 3]).replication(replication).await.unwrap();
+        fs.open(path).await.unwrap().append_padded(&bytes[BLOCK * 3..]).await.unwrap();
+        for file in replica_files(cluster, fs, path, 0).await {
+            [1, 3].into_iter().for_each(|block| flip_block(&file, block));
+        }
+        assert_lacks_only(fs, path, &bytes, &[1, 3]).await;
+    }
+    (paths, bytes)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_blocks_do_not_stop_a_copy_on_write() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let (paths, bytes) = files_with_lost_blocks(&cluster, &fs).await;
+    for path in paths {
+        let snapshot = format!("{path}.snapshot");
+        fs.copy(path, &snapshot).await.unwrap();
+        let file = fs.open(path).await.unwrap();
+        file.write_at(0, "new").await.unwrap();
+        let changed = [b"new", &bytes[3..]].concat();
+        assert_lacks_only(&fs, path, &changed, &[1, 3]).await;
+        file.write_at(BLOCK as u64, &bytes[BLOCK..2 * BLOCK]).await.unwrap();
+        assert_lacks_only(&fs, path, &changed, &[3]).await;
+        assert_lacks_only(&fs, &snapshot, &bytes, &[1, 3]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_blocks_do_not_stop_a_truncation() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let (paths, bytes) = files_with_lost_blocks(&cluster, &fs).await;
+    for path in paths {
+        let file = fs.open(path).await.unwrap();
+        for length in [3 * BLOCK + 4, 2 * BLOCK + 100, BLOCK + 4, BLOCK] {
+            file.truncate(length as u64).await.unwrap();
+            assert_lacks_only(&fs, path, &bytes[..length], &[1, 3]).await;
+        }
+        assert_eq!(file.append("more").await.unwrap(), BLOCK as u64);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn record_appends_go_on_after_a_lost_last_block() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let (paths, bytes) = files_with_lost_blocks(&cluster, &fs).await;
+    for path in paths {
+        let file = fs.open(path).await.unwrap();
+        let offset = file.append_padded("record").await.unwrap();
+        assert_eq!(file.read_at(offset, 100).await.unwrap(), "record");
+        assert_lacks_only(&fs, path, &bytes, &[1, 3]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plain_appends_wait_until_a_lost_last_block_is_replaced() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let (paths, bytes) = files_with_lost_blocks(&cluster, &fs).await;
+    let hasty = cluster.connect().patience(SHORT_PATIENCE).await.unwrap();
+    for path in paths {
+        let refused = hasty.open(path).await.unwrap().append("refused").await.unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::Damaged, "{refused}");
+        let file = fs.open(path).await.unwrap();
+        file.write_at(3 * BLOCK as u64, &bytes[3 * BLOCK..]).await.unwrap();
+        assert_eq!(file.append("more").await.unwrap(), bytes.len() as u64);
+        assert_lacks_only(&fs, path, &[&bytes[..], b"more"].concat(), &[1]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_truncation_gives_up_a_block_that_a_silent_server_has() {
+    let mut cluster = Cluster::start(Shape { chunkservers: 3, ..Shape::default() }).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let (paths, bytes) = (["/known", "/unnoticed"], random_bytes(3 * BLOCK, 11));
+    let mut files = Vec::new();
+    for path in paths {
+        fs.upload(path, &bytes[..]).await.unwrap();
+        files.extend(replica_files(&cluster, &fs, path, 0).await);
+    }
+    let silent = cluster.names(Role::Chunkserver).remove(0);
+    cluster.kill(&silent).unwrap();
+    files.retain(|file| !file.starts_with(cluster.data_of(&silent)));
+    files.iter().for_each(|file| flip_block(file, 1));
+    let hasty = cluster.connect().patience(SHORT_PATIENCE).await.unwrap();
+    // The silent server stays a member only if the damage is known before the next grant.
+    hasty.read("/known").await.unwrap_err();
+    for path in paths {
+        hasty.open(path).await.unwrap().truncate(BLOCK as u64 + 100).await.unwrap_err();
+    }
+    cluster.restart(&silent).unwrap();
+    cluster.wait_until_up().await.unwrap();
+    assert_lacks_only(&fs, "/known", &bytes[..BLOCK + 100], &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
