@@ -127,7 +127,7 @@ fn actor_of_internal_command(view: &dyn View, command: &Command) -> Result<Optio
         return Ok(read::session(view, request.client)?.owner.actor);
     }
     if let Command::BuildSnapshot { .. } = command {
-        return Ok(read::running_snapshot(view)?.and_then(|build| build.owner.actor));
+        return Ok(read::running_snapshot(view)?.and_then(|build| build.more.actor));
     }
     Ok(None)
 }

@@ -33,7 +33,7 @@ const NEVER_CARRIED: [(&str, &str); 7] = [
     ("etags", "the ids of versions, and the ETags of files that were not stored through S3"),
     ("webhooks", "webhooks, the notifications of buckets, and the bookmarks of watchers"),
     ("share_links", "share links"),
-    ("hard_links", "hard links: each name is a file of its own"),
+    ("hard_links", "hard links between two of the copied directories, and all below cluster version 25"),
 ];
 
 /// The result, as printed by --json.

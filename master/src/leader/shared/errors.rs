@@ -13,7 +13,7 @@ pub(crate) fn explain_if_frozen(view: &dyn View, rejected: Rejected) -> Error {
     match (&rejected, read::running_snapshot(view)) {
         (Rejected::Frozen { .. }, Ok(Some(build))) => {
             // Show the source path only to administrators and the snapshot's owner. Other users get the entry's id.
-            let is_known = view.actor().is_none() || view.actor() == build.owner.actor.as_ref();
+            let is_known = view.actor().is_none() || view.actor() == build.more.actor.as_ref();
             let tree = if is_known { build.source_path.to_string() } else { build.source.to_string() };
             Error::SnapshotRuns { tree, copied: build.rows }
         }

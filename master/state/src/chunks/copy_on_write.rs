@@ -26,12 +26,19 @@ pub fn is_shared(view: &dyn View, chunk: &Chunk, file: EntryId) -> Result<bool, 
     Ok(chunk.references > 1 || cut::needs_chunk(view, chunk, file)?)
 }
 
-/// Gives a chunk to one more file, a snapshot.
-pub(crate) fn share_chunk(change: &mut Change<'_>, handle: ChunkHandle) -> Result<(), Rejected> {
+/// Gives a chunk to one more file, a snapshot. `goal_min` is its replication, which may not have reached the chunk yet.
+pub(crate) fn share_chunk(
+    change: &mut Change<'_>,
+    handle: ChunkHandle,
+    goal_min: Option<u32>,
+) -> Result<(), Rejected> {
     let mut chunk = read::chunk(change.view(), handle).map_err(|_| Rejected::Damaged {})?;
     chunk.references = chunk.references.checked_add(1).ok_or(Rejected::Exhausted {})?;
     chunk.history.was_shared |= change.level() >= ONCE_SHARED_LEVEL;
-    change.put_chunk_without_notifying(&chunk);
+    match goal_min.filter(|goal| *goal > chunk.goal) {
+        Some(goal) => change.put_chunk(&Chunk { goal, ..chunk }),
+        None => change.put_chunk_without_notifying(&chunk),
+    }
     Ok(())
 }
 

@@ -99,7 +99,7 @@ pub fn listed_chunks(
     limit: usize,
 ) -> Result<Vec<ChunkHandle>, Rejected> {
     let from = list_key(ChunkHandle::from_raw(after.map_or(0, |last| last.raw().saturating_add(1))));
-    let rows = view.scan(Table::System, &from, &[system::SAVED_ROWS], limit);
+    let rows = view.scan(Table::System, &from, &system::LINKED_COPIES, limit);
     rows.iter().map(|(_, value)| decode(value).map_err(|_| Rejected::Damaged {})).collect()
 }
 

@@ -8,7 +8,7 @@ use gfs_proto::versions::VersionRule;
 use crate::change::Change;
 use crate::lookup::read::{self, claiming_session};
 use crate::lookup::{path_permissions, path_walk, permissions, volumes};
-use crate::namespace::entries::NameSlot;
+use crate::namespace::large_snapshot;
 use crate::schema::address::Address;
 use crate::schema::command::{CLAIMS_LEVEL, PRECONDITIONS_LEVEL};
 use crate::schema::file_versions::refusal;
@@ -75,7 +75,7 @@ fn check_is_no_target_of_snapshot(
 ) -> Result<(), Rejected> {
     let build = read::running_snapshot(change.view())?.filter(|_| change.level() >= PRECONDITIONS_LEVEL);
     let Some(build) = build.filter(|build| build.request.client != asking) else { return Ok(()) };
-    match NameSlot::find_free(change, &Address::from(&build.target)) {
+    match large_snapshot::find_target(change, &build) {
         Ok(slot) if slot.parent == directory => {
             Err(Rejected::Claimed { directory, client: build.request.client })
         }

@@ -17,18 +17,19 @@ use crate::chunks::copy_on_write::{self, is_read_only};
 use crate::chunks::write_tracking;
 use crate::events::note;
 use crate::lookup::cut::{self, AtCut};
-use crate::lookup::{permissions, read, volumes};
+use crate::lookup::{path_permissions, permissions, read, volumes};
 use crate::metadata::private_directories::close_if_private;
 use crate::metadata::{directory_sums, extended_attributes, quota};
 use crate::namespace::cut_search::{self, Found};
 use crate::namespace::entries::NameSlot;
 use crate::namespace::versions::{self, Arrival};
-use crate::namespace::{delegated_directories, snapshot_cut};
-use crate::schema::actor::Ownership;
+use crate::namespace::{delegated_directories, links, snapshot_cut};
 use crate::schema::address::Address;
 use crate::schema::attributes::Attributes;
-use crate::schema::command::{CUT_LEVEL, Command, PRECONDITIONS_LEVEL};
-use crate::schema::format::{self, Chunk, Entry, Place, SnapshotBuild, Sums, TrashRecord};
+use crate::schema::command::{CUT_LEVEL, Command, PRECONDITIONS_LEVEL, SNAPSHOT_IDS_LEVEL};
+use crate::schema::format::{
+    self, BuildDetails, Chunk, Entry, Place, SnapshotBuild, Sums, TrashRecord, system,
+};
 use crate::schema::reply::{Applied, Rejected};
 use crate::schema::table::{Overlay, Table, View};
 
@@ -38,6 +39,13 @@ pub const BUILD_ROWS_MAX: u32 = 256;
 const NAMES_BATCH: usize = 64;
 /// A file with at most this many chunks is copied in one step, a larger one in several.
 const INLINE_CHUNKS_MAX: u32 = 64;
+
+impl SnapshotBuild {
+    /// Whether the build began at [`SNAPSHOT_IDS_LEVEL`] or later.
+    fn uses_ids(&self) -> bool {
+        self.more.target_directory.is_some()
+    }
+}
 
 /// Begins to build the snapshot that a client has requested. A repeated command doesn't begin a second build.
 pub(crate) fn begin_snapshot(
@@ -58,8 +66,9 @@ pub(crate) fn begin_snapshot(
         return Err(Rejected::Frozen { entry: last.source });
     }
     let (original, root) = make_root(change, (source, target), None)?;
-    check_not_delegated(change, &NameSlot::find_free(change, &Address::from(target))?, request)?;
-    let owner = Ownership { actor: change.view().actor().cloned(), ..Ownership::default() };
+    let slot = NameSlot::find_free(change, &Address::from(target))?;
+    check_not_delegated(change, &slot, request)?;
+    let target_directory = (change.level() >= SNAPSHOT_IDS_LEVEL).then_some(slot.parent);
     let build = SnapshotBuild {
         root,
         source: original,
@@ -71,7 +80,7 @@ pub(crate) fn begin_snapshot(
         copy: root,
         after: String::new(),
         rows: 0,
-        owner,
+        more: BuildDetails { actor: change.view().actor().cloned(), target_directory },
     };
     change.put_snapshot_build(&build);
     if change.level() >= CUT_LEVEL {
@@ -80,25 +89,31 @@ pub(crate) fn begin_snapshot(
     Ok(Applied::Done {})
 }
 
-/// Copies the source itself, to a new entry or over `root`. Returns the ids of the source and of its copy.
+/// Copies the source itself, to a new entry or over the root of a running build. Returns the ids of the source and of its copy.
 fn make_root(
     change: &mut Change<'_>,
     (source, target): (&FilePath, &FilePath),
-    root: Option<EntryId>,
+    build: Option<&SnapshotBuild>,
 ) -> Result<(EntryId, EntryId), Rejected> {
-    let original = read::stat(change.view(), source)?;
+    let original = match build.filter(|build| build.uses_ids()) {
+        Some(build) => path_permissions::entry_by_id(change.view(), build.source)?,
+        None => read::stat(change.view(), source)?,
+    };
     volumes::check_has_no_volume_below(change.view(), &original)?;
     if target.is_within(source) && target != source && !original.is_file() {
         return Err(Rejected::IntoItself { source: source.clone(), target: target.clone() });
     }
-    let slot = NameSlot::find_free(change, &Address::from(target))?;
+    let slot = match build {
+        Some(build) => find_target(change, build)?,
+        None => NameSlot::find_free(change, &Address::from(target))?,
+    };
     if slot.ancestors.iter().any(|above| above.id == original.id) {
         return Err(Rejected::IntoItself { source: source.clone(), target: target.clone() });
     }
     permissions::check_copy(change.view(), &original, source)?;
     permissions::check_add(change.view(), slot.directory()?, target)?;
     let now = change.date();
-    let root = root.map_or_else(|| change.allocate_entry_id(&original.kind), Ok)?;
+    let root = build.map_or_else(|| change.allocate_entry_id(&original.kind), |build| Ok(build.root))?;
     // The copy is built in the trash. With this date it never expires, and the empty path hides it in listings.
     let date = UnixMs::from_raw(u64::MAX);
     let trashed = TrashRecord { entry: root, path: String::new(), deleted_at: now, collect_at: date };
@@ -108,6 +123,16 @@ fn make_root(
     extended_attributes::copy_attributes(change, &original, &mut copy)?;
     change.put_in_trash(&mut copy, &trashed);
     Ok((original.id, root))
+}
+
+/// Finds the free name for the copy, wherever its directory is by now.
+pub(super) fn find_target(change: &Change<'_>, build: &SnapshotBuild) -> Result<NameSlot, Rejected> {
+    let (Some(base), Some((_, name))) = (build.more.target_directory, build.target.split()) else {
+        return NameSlot::find_free(change, &Address::from(&build.target));
+    };
+    let path = FilePath::root().join(name).map_err(|_| Rejected::Damaged {})?;
+    let slot = NameSlot::find(change, &Address { base, path, follow: false })?;
+    if slot.entry.is_some() { Err(Rejected::AlreadyExists { path: build.target.clone() }) } else { Ok(slot) }
 }
 
 /// Continues the search for leases in the source, and makes the cut if it ends without finding one.
@@ -126,7 +151,7 @@ fn make_cut(change: &mut Change<'_>, build: SnapshotBuild, limit: u32) -> Result
         for (name, _) in extended_attributes::attributes_to_copy(change.view(), &root)? {
             change.put_or_remove_extended(root.id, &name, None);
         }
-        make_root(change, (&build.source_path, &build.target), Some(root.id))
+        make_root(change, (&build.source_path, &build.target), Some(&build))
     });
     match renewed {
         Ok(_) => snapshot_cut::put(change, &build, true)?,
@@ -167,10 +192,12 @@ pub(crate) fn continue_snapshot(
 ) -> Result<Applied, Rejected> {
     let mut build = running_build(change.view(), root)?;
     let is_cut = cut::current(change.view())?.map(|cut| cut.is_made);
-    // If the source or a directory above it was deleted or moved before the cut, the snapshot fails.
-    if is_cut != Some(true) && !is_source_unmoved(change.view(), &build)? {
-        let path = build.source_path.clone();
-        return end_build(change, build, Err(Rejected::NotFound { path }));
+    if is_cut != Some(true) && !has_source(change.view(), &build)? {
+        let missing = match build.uses_ids() {
+            true => Rejected::NoSuchEntry { entry: build.source },
+            false => Rejected::NotFound { path: build.source_path.clone() },
+        };
+        return end_build(change, build, Err(missing));
     }
     if is_cut == Some(false) {
         return make_cut(change, build, limit);
@@ -201,7 +228,7 @@ pub(crate) fn continue_snapshot(
 
 /// Checks that the target name is free, and that the rights and quotas allow the copy.
 fn check_target(change: &Change<'_>, build: &SnapshotBuild) -> Result<(), Rejected> {
-    let slot = NameSlot::find_free(change, &Address::from(&build.target))?;
+    let slot = find_target(change, build)?;
     let entry = read::entry(change.view(), build.root).map_err(|_| Rejected::Damaged {})?;
     permissions::check_add(change.view(), slot.directory()?, &build.target)?;
     check_not_delegated(change, &slot, build.request)?;
@@ -233,7 +260,10 @@ fn running_build(view: &dyn View, root: EntryId) -> Result<SnapshotBuild, Reject
         .ok_or(Rejected::NoSuchEntry { entry: root })
 }
 
-fn is_source_unmoved(view: &dyn View, build: &SnapshotBuild) -> Result<bool, Rejected> {
+fn has_source(view: &dyn View, build: &SnapshotBuild) -> Result<bool, Rejected> {
+    if build.uses_ids() {
+        return read::has_path(view, build.source);
+    }
     match read::stat(view, &build.source_path) {
         Ok(entry) => Ok(entry.id == build.source),
         Err(
@@ -250,7 +280,7 @@ fn is_source_unmoved(view: &dyn View, build: &SnapshotBuild) -> Result<bool, Rej
 
 /// Makes the finished copy visible under its target name.
 fn publish_copy(change: &mut Change<'_>, build: SnapshotBuild) -> Result<Applied, Rejected> {
-    let slot = NameSlot::find_free(change, &Address::from(&build.target))?;
+    let slot = find_target(change, &build)?;
     let mut entry = read::entry(change.view(), build.root).map_err(|_| Rejected::Damaged {})?;
     change.detach_entry(&entry);
     versions::note_arrival(change, (&slot.ancestors, &slot.name), &mut entry, Arrival::Brought)?;
@@ -277,8 +307,10 @@ fn end_build(
         let trashed = TrashRecord { entry: build.root, path, deleted_at: build.began_at, collect_at: now };
         change.put_in_trash(&mut entry, &trashed);
     }
+    // If the source or the target's directory was deleted, another entry may have its path. Without an answer, the request runs anew.
+    let runs_anew = build.uses_ids() && matches!(answer, Err(Rejected::NoSuchEntry { .. }));
     // Store the answer only if the client can still ask for it.
-    if is_request_unanswered(change.view(), build.request).unwrap_or(false) {
+    if !runs_anew && is_request_unanswered(change.view(), build.request).unwrap_or(false) {
         let command = Command::Snapshot { source: build.source_path, target: build.target };
         change.put_reply(build.request, command.tag(), answer);
     }
@@ -321,6 +353,16 @@ fn copy_names(
     for row in &names {
         let source = AtCut::new(change.view())?;
         let old = read::entry_of_name_row(&source, original.id, row)?;
+        let link_key =
+            (build.uses_ids() && old.more.further_names > 0).then(|| system::linked_copy_key(old.id));
+        if let Some(key) = &link_key
+            && let Some(copy) = read::row(change.view(), Table::System, key)?
+        {
+            sums = sums.plus(links::add_name_to_copy(change, copy, directory, old.name())?);
+            old.name().clone_into(&mut build.after);
+            rows += 1;
+            continue;
+        }
         let attributes = extended_attributes::attributes_to_copy(&source, &old)?;
         let is_small = old.is_file() && old.chunk_count <= INLINE_CHUNKS_MAX;
         let chunks = if is_small { read_chunk_range(&source, &old, 0, old.chunk_count)? } else { Vec::new() };
@@ -330,10 +372,13 @@ fn copy_names(
             break;
         }
         let id = change.allocate_entry_id(&old.kind)?;
+        if let Some(key) = link_key {
+            change.put_system_row(key, &id);
+        }
         let mut copy = empty_copy_of(change, id, build.began_at, &old);
         extended_attributes::put_copied_attributes(change, &old, attributes, &mut copy);
         if is_small {
-            share_chunks(change, &mut copy, &chunks)?;
+            share_chunks(change, build, &mut copy, &chunks)?;
             write_tracking::set_length_of_copy(change, length, &mut copy)?;
         }
         change.put_in_directory(&mut copy, directory, old.name());
@@ -376,7 +421,7 @@ fn copy_chunks(
     }
     let rows = u32::try_from(chunks.len()).map_err(|_| Rejected::Damaged {})?;
     let before = copy.clone();
-    share_chunks(change, &mut copy, &chunks)?;
+    share_chunks(change, build, &mut copy, &chunks)?;
     if copy.chunk_count >= original.chunk_count {
         let length = write_tracking::final_length(&AtCut::new(change.view())?, original)?;
         write_tracking::set_length_of_copy(change, length, &mut copy)?;
@@ -448,9 +493,14 @@ fn first_writable_chunk(
 }
 
 /// Appends these chunks to the copy. From now on, the original and the copy share them.
-fn share_chunks(change: &mut Change<'_>, copy: &mut Entry, chunks: &[Chunk]) -> Result<(), Rejected> {
+fn share_chunks(
+    change: &mut Change<'_>,
+    build: &SnapshotBuild,
+    copy: &mut Entry,
+    chunks: &[Chunk],
+) -> Result<(), Rejected> {
     for chunk in chunks {
-        copy_on_write::share_chunk(change, chunk.handle)?;
+        copy_on_write::share_chunk(change, chunk.handle, build.uses_ids().then_some(copy.replication))?;
         change.put_file_chunk(copy.id, ChunkIndex::from_raw(copy.chunk_count), chunk.handle);
         copy.chunk_count += 1;
     }
@@ -466,7 +516,7 @@ pub fn writable_chunks_ahead(
     let mut found = Vec::new();
     let can_copy = match cut::current(view)? {
         Some(cut) => cut.is_made,
-        None => is_source_unmoved(view, build)?,
+        None => has_source(view, build)?,
     };
     if !can_copy {
         return Ok(found);

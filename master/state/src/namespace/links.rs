@@ -11,7 +11,7 @@ use crate::namespace::delegated_directories;
 use crate::namespace::entries::NameSlot;
 use crate::namespace::versions::{self, Arrival};
 use crate::schema::address::Address;
-use crate::schema::format::{Entry, Place};
+use crate::schema::format::{Entry, Place, Sums};
 use crate::schema::reply::{Applied, Limit, Rejected};
 
 pub(crate) fn add_hard_link(
@@ -62,6 +62,21 @@ pub(crate) fn add_name(
     directory_sums::update_ancestors_after_add(change, &slot.ancestors, &entry)?;
     note::created(change, slot.as_name(), &entry)?;
     Ok(Applied::Entry { entry: entry.with_name_if_hard_linked(slot.parent, &slot.name) })
+}
+
+/// Gives a file in a new snapshot one more name. Returns what the caller must add to the sums of the directories.
+pub(super) fn add_name_to_copy(
+    change: &mut Change<'_>,
+    copy: EntryId,
+    directory: EntryId,
+    name: &str,
+) -> Result<Sums, Rejected> {
+    let mut file = read::entry(change.view(), copy).map_err(|_| Rejected::Damaged {})?;
+    file.more.further_names += 1;
+    change.put_name(directory, name, copy);
+    change.put_further_name_row(copy, directory, name);
+    change.put_entry(&file);
+    Ok(file.own_sums())
 }
 
 fn is_main_name(entry: &Entry, directory: EntryId, found: &str) -> bool {

@@ -1,7 +1,7 @@
 //! Snapshots that one command makes (GFS §3.4; docs/develop/decisions/0013). The copy shares its chunks with the
 //! source (`chunks/copy_on_write.rs`). `large_snapshot.rs` copies trees that are too large for one command.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gfs_proto::id::{ChunkIndex, EntryId, RequestId};
 use gfs_proto::path::FilePath;
@@ -12,11 +12,12 @@ use crate::chunks::write_tracking;
 use crate::events::note;
 use crate::lookup::{frozen, path_permissions, permissions, read, volumes};
 use crate::metadata::private_directories::close_if_private;
-use crate::metadata::{directory_sums, extended_attributes};
-use crate::namespace::delegated_directories;
+use crate::metadata::{directory_sums, extended_attributes, quota};
 use crate::namespace::entries::NameSlot;
 use crate::namespace::versions::{self, Arrival};
+use crate::namespace::{delegated_directories, links};
 use crate::schema::address::Address;
+use crate::schema::command::SNAPSHOT_IDS_LEVEL;
 use crate::schema::format::{self, Chunk, Entry, Place};
 use crate::schema::reply::{Applied, Limit, Rejected};
 use crate::schema::table::{Table, View};
@@ -30,6 +31,8 @@ pub struct SnapshotContent {
     pub entries: Vec<Entry>,
     /// The chunks of each file, file by file in the order of the entries.
     pub chunks: Vec<(EntryId, Chunk)>,
+    /// The files among the entries that have hard links in the source, once under each further name.
+    pub further_names: Vec<Entry>,
 }
 
 /// The entries and chunks that a snapshot of `source` would contain.
@@ -37,14 +40,15 @@ pub struct SnapshotContent {
 /// # Errors
 /// [`Rejected::TooLarge`] if one command can't copy them all.
 pub fn list_snapshot_content(view: &dyn View, source: Entry) -> Result<SnapshotContent, Rejected> {
-    let mut content = SnapshotContent { entries: vec![source], chunks: Vec::new() };
+    let mut content = SnapshotContent { entries: vec![source], ..SnapshotContent::default() };
+    let (keeps_links, mut listed) = (read::cluster_level(view)? >= SNAPSHOT_IDS_LEVEL, BTreeSet::new());
     let mut at = 0;
     let mut extended = 0;
     while let Some(entry) = content.entries.get(at).cloned() {
         at += 1;
         extended += u64::from(extended_attributes::copy_cost_in_rows(&entry));
         let chunks = content.chunks.len() as u64 + u64::from(entry.chunk_count);
-        let size = content.entries.len() as u64 + chunks + extended;
+        let size = (content.entries.len() + content.further_names.len()) as u64 + chunks + extended;
         check_size(size)?;
         if entry.is_file() {
             let chunks =
@@ -57,7 +61,12 @@ pub fn list_snapshot_content(view: &dyn View, source: Entry) -> Result<SnapshotC
         let names = view.scan(Table::Name, &from, &until, read::PAGE_ROWS_MAX);
         check_size(size + names.len() as u64)?;
         for row in &names {
-            content.entries.push(read::entry_of_name_row(view, entry.id, row)?);
+            let named = read::entry_of_name_row(view, entry.id, row)?;
+            if keeps_links && !listed.insert(named.id) {
+                content.further_names.push(named);
+            } else {
+                content.entries.push(named);
+            }
         }
     }
     Ok(content)
@@ -157,6 +166,14 @@ fn copy_into(
         write_tracking::set_length_of_copy(change, length, copy)?;
     }
     directory_sums::check_quotas_and_sum_copied_tree(change, &slot.ancestors, &mut made)?;
+    for old in &content.further_names {
+        let copy_of =
+            |id: Option<EntryId>| id.and_then(|id| copies.get(&id).copied()).ok_or(Rejected::Damaged {});
+        let directory = copy_of(old.parent())?;
+        let sums = links::add_name_to_copy(change, copy_of(Some(old.id))?, directory, old.name())?;
+        quota::check_addition(change.view(), &slot.ancestors, sums)?;
+        directory_sums::add_copied_entries_to_sums(change, directory, sums)?;
+    }
     let (_, entry) = made.into_iter().next().ok_or(Rejected::Damaged {})?;
     note::created(change, slot.as_name(), &entry)?;
     Ok(Applied::Entry { entry })
@@ -173,7 +190,8 @@ fn share_chunks(
         for index in (0..entry.chunk_count).map(ChunkIndex::from_raw) {
             let next = chunks.next_if(|(file, _)| file == old);
             let (_, chunk) = next.ok_or(Rejected::Damaged {})?;
-            copy_on_write::share_chunk(change, chunk.handle)?;
+            let goal_min = (change.level() >= SNAPSHOT_IDS_LEVEL).then_some(entry.replication);
+            copy_on_write::share_chunk(change, chunk.handle, goal_min)?;
             change.put_file_chunk(entry.id, index, chunk.handle);
         }
     }

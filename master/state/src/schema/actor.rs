@@ -69,7 +69,7 @@ tagged! {
 }
 
 sparse! {
-    /// To whom a session or an unfinished snapshot belongs. Empty for administrators, and before cluster version 7.
+    /// To whom a session belongs. Empty for administrators, and before cluster version 7.
     pub struct Ownership {
         1 actor: Option<Actor>,
         /// Ranges of entry ids that the session has reserved, the newest last, as pairs of start and exclusive end.

@@ -81,7 +81,7 @@ use gfs_proto::path::FilePath;
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::UnixMs;
 
-use crate::schema::actor::Ownership;
+use crate::schema::actor::{Actor, Ownership};
 pub use crate::schema::attributes::{Attributes, Sums};
 use crate::schema::codec::{record, sparse, tagged};
 use crate::schema::file_versions::EditionKey;
@@ -331,7 +331,7 @@ record! {
         root: EntryId,
         /// The entry that is copied. Names below it can't change until the build ends.
         source: EntryId,
-        /// The path of the source. If the source is moved, the build fails.
+        /// The paths of the request. Before cluster version 25, the build fails if the source is moved before the cut.
         source_path: FilePath,
         target: FilePath,
         /// The client's request, which is answered when the build ends.
@@ -345,8 +345,16 @@ record! {
         after: String,
         /// Names and chunks copied so far.
         rows: u64,
+        more: BuildDetails,
+    }
+}
+
+sparse! {
+    pub struct BuildDetails {
         /// The user who asked for the snapshot. Stored here because the user's session may end before the build does.
-        owner: Ownership,
+        1 actor: Option<Actor>,
+        /// The directory that gets the copy. `None` if the build began before cluster version 25.
+        2 target_directory: Option<EntryId>,
     }
 }
 
@@ -527,6 +535,8 @@ pub mod system {
     pub(crate) const CUT_SEARCH: [u8; 2] = [0x44, 0x01];
     /// Followed by a handle: a chunk on which that search has found a lease. The value is the handle. Needs cluster version 19.
     pub(crate) const CUT_LEASES: [u8; 2] = [0x44, 0x02];
+    /// Followed by the id of a file with hard links: the id of its copy in the running snapshot. Needs cluster version 25.
+    pub(crate) const LINKED_COPIES: [u8; 2] = [0x44, 0x03];
     /// Followed by a table's number and a key: that row at the cut, as an `Option`.
     pub(crate) const SAVED_ROWS: u8 = 0x45;
     /// Followed by a handle: the running snapshot has the last reference to this chunk.
@@ -573,6 +583,10 @@ pub mod system {
 
     pub(crate) fn version_origin_key(directory: EntryId) -> Vec<u8> {
         concat(&[VERSION_ORIGINS], &directory.raw().to_be_bytes())
+    }
+
+    pub(crate) fn linked_copy_key(original: EntryId) -> Vec<u8> {
+        concat(&LINKED_COPIES, &original.raw().to_be_bytes())
     }
 
     pub(crate) fn older_points_key(handle: ChunkHandle) -> Vec<u8> {

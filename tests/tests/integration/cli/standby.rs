@@ -361,6 +361,19 @@ async fn changes_that_keep_length_and_time_are_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn hard_links_within_a_directory_are_carried_over() {
+    let sites = Sites::start().await;
+    let links = "gfs mkdir /data; printf old | gfs put - /data/a; for name in b c; do gfs ln /data/a /data/$name; done";
+    run(&sites.primary.cluster, links);
+    sites.step(Step::LastRun);
+    run(&sites.primary.cluster, "gfs rm /data/a; printf new | gfs put - /data/a");
+    sites.step(Step::LastRun);
+    sites.step(Step::Promote);
+    assert_eq!(run(&sites.standby.cluster, "gfs cat /data/a /data/b /data/c"), "newoldold");
+    assert_eq!(sites.standby.fs.attributes("/data/c").await.unwrap().links, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_complete_directories_get_a_new_copy() {
     require!(Need::Program("curl"));
     let sites = Sites::start().await;

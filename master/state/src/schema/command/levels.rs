@@ -35,8 +35,16 @@
 /// - 23: tag 138. The earlier paths of a file begin at its directory with versions. No writer gets a chunk that a
 ///   running snapshot needs
 /// - 24: tag 139. The chunks that a truncation has frozen and cut off are collected at once
-/// - 25: no new tags
+/// - 25: no new tags. Snapshots keep hard links and raise the goals of their chunks, and large ones follow renames. `ReplaceLost`
+///   spares chunks that were granted since the restore. Each restore skips ids of chunkservers
 pub const LEVEL: u32 = 25;
+
+/// From this cluster version on, a snapshot keeps hard links and raises the goals of its chunks, and a large one finds its source
+/// and its target's directory by their ids. For a large one, the version at its beginning counts.
+pub const SNAPSHOT_IDS_LEVEL: u32 = 25;
+/// From this cluster version on, each restore skips ids of chunkservers, and no orphan replaces a chunk that clients may have
+/// written since.
+pub const RESTORE_CHECKS_LEVEL: u32 = 25;
 
 /// From this cluster version on, one command can prepare or confirm the grants of many chunks.
 pub const GRANT_STEPS_LEVEL: u32 = 24;

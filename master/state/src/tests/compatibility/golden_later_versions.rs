@@ -657,3 +657,13 @@ fn rejections_new_in_version_2_become_client_errors() {
         the masters' clocks differ, so no retention can begin: synchronize them; Later: unavailable: the masters' clocks differ, so no retention can begin: synchronize them
     "#]].assert_eq(&encoded);
 }
+
+#[test]
+fn rows_of_version_25_keep_their_golden_bytes() {
+    let details = format::BuildDetails { actor: None, target_directory: Some(FILE) };
+    let encoded = golden("build details", &details) + &hex(&system::linked_copy_key(FILE));
+    expect![[r#"
+        build details        010204
+        44030000000000000004"#]]
+    .assert_eq(&encoded);
+}

@@ -151,7 +151,7 @@ fn build() -> SnapshotBuild {
         copy,
         after: "n".to_owned(),
         rows: 300,
-        owner: Ownership::default(),
+        more: format::BuildDetails::default(),
     }
 }
 

@@ -12,4 +12,5 @@ pub(crate) mod search;
 pub(crate) mod small_files;
 pub(crate) mod snapshot;
 mod snapshot_cut;
+mod snapshot_ids;
 pub(crate) mod trash;

@@ -73,6 +73,13 @@ fn describe_tree(world: &mut World, at: &str) -> String {
     text
 }
 
+/// For each name in a tree, the names of the same entry in that tree.
+fn names_of_entries(world: &World, top: &str) -> Vec<Vec<&'static str>> {
+    let id = |name: &str| entry_at(world, &name.replacen("/a", top, 1)).map(|entry| entry.id);
+    let inside = || PATHS.into_iter().filter(|name| name.starts_with("/a") && id(name).is_some());
+    inside().map(|name| inside().filter(|other| id(other) == id(name)).collect()).collect()
+}
+
 fn begin(world: &mut World) -> String {
     let session = read::first_sessions(&world.memory, 1).unwrap()[0];
     world.run_lines(&format!("begin /a /s {session}:1"));
@@ -81,13 +88,18 @@ fn begin(world: &mut World) -> String {
 
 #[test]
 fn copy_shows_the_cut_whatever_happens_later() {
-    for seed in 0..60 {
+    for seed in 0..100 {
         let (mut world, random) = (world(), &mut StdRng::seed_from_u64(seed));
+        let keeps_links = seed >= 60;
+        if keeps_links {
+            world.run_lines("level 25; mkdir /a/d; create /a/f; link /a/f /a/z; link /a/f /a/d/f");
+        }
         (0..40).for_each(|_| change_something(&mut world, random));
         let step = begin(&mut world);
         (0..3).for_each(|_| change_something(&mut world, random));
         world.run_lines(&step);
         let at_cut = describe_tree(&mut world, "/a");
+        let names = names_of_entries(&world, "/a");
         for _ in 0..200 {
             if read::running_snapshot(&world.memory).unwrap().is_some() {
                 (0..4).for_each(|_| change_something(&mut world, random));
@@ -95,6 +107,7 @@ fn copy_shows_the_cut_whatever_happens_later() {
             }
         }
         assert_eq!(describe_tree(&mut world, "/s"), at_cut, "seed {seed}");
+        assert!(!keeps_links || names_of_entries(&world, "/s") == names, "seed {seed}");
         assert_eq!(cut::current(&world.memory), Ok(None), "seed {seed}");
     }
 }
