@@ -7,7 +7,7 @@ use gfs_proto::volume::Group;
 use crate::change::Change;
 use crate::locks;
 use crate::lookup::{read, volumes};
-use crate::schema::command::{INCARNATIONS_LEVEL, LOCKS_LEVEL, PRECONDITIONS_LEVEL};
+use crate::schema::command::{INCARNATIONS_LEVEL, LOCKS_LEVEL, PRECONDITIONS_LEVEL, RESTORE_CHECKS_LEVEL};
 use crate::schema::format::{Incarnation, system};
 use crate::schema::reply::{Applied, Rejected};
 use crate::schema::table::{Table, View};
@@ -31,9 +31,12 @@ pub(crate) fn begin(change: &mut Change<'_>, former: &[(MasterId, String)]) -> R
     if change.level() >= LOCKS_LEVEL {
         locks::void_unknown_marks(change)?;
     }
-    // Volumes know servers that have joined after the backup, and would take a new one with the same id for them.
-    if change.level() >= PRECONDITIONS_LEVEL && volumes::group_with_range(change.view())? == Some(Group::ROOT)
-    {
+    // Servers that have joined after the backup come back with their ids. Volumes would take a new one with the same id for them.
+    let skips_server_ids = match volumes::group_with_range(change.view())? {
+        Some(group) => group == Group::ROOT && change.level() >= PRECONDITIONS_LEVEL,
+        None => change.level() >= RESTORE_CHECKS_LEVEL,
+    };
+    if skips_server_ids {
         let next = read::counters(change.view())?.next_server.raw();
         change.mark_server_id_used(ServerId::from_raw(next.saturating_add(SKIPPED_SERVER_IDS - 1)))?;
     }

@@ -12,9 +12,10 @@ use gfs_proto::Result;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, ServerId};
 use gfs_proto::size::REPLICATION_MAX;
 use gfs_state::admin::checks::are_deletions_stopped;
+use gfs_state::chunks::write_tracking;
 use gfs_state::lookup::read;
 use gfs_state::schema::command::COPIES_LEVEL;
-use gfs_state::{Chunk, Command, Rejected, incarnation};
+use gfs_state::{Chunk, Command, Rejected, id_skip, incarnation};
 
 use crate::cluster::{FENCE, Reign, chunk_health};
 use crate::leader::grants::piece_survey::{PieceId, Survey};
@@ -91,16 +92,16 @@ pub(crate) async fn replace_lost_chunks(context: &Context, reign: &Reign) -> Res
     adopt_orphans(context, reign, false).await
 }
 
-/// A file's last chunk may have grown in the lost period, although the backup takes its length for final.
+/// A file may have grown in the lost period, although the backup takes its length for final.
 async fn watch_chunks_that_have_grown(context: &Context, reign: &Reign) -> Result<()> {
     let chunk_bytes = u64::from(read::settings(&*context.log.view())?.chunk_bytes.raw());
     let check = |handle| async move {
         let chunk = context.chunk(handle)?;
         let Ok(file) = read::file_by_id(&*context.log.view(), chunk.file) else { return Ok(()) };
-        let index = ChunkIndex::from_raw(file.chunk_count.saturating_sub(1));
-        if read::file_chunk(&*context.log.view(), file.id, index) != Ok(handle) {
-            return Ok(());
-        }
+        let ending = write_tracking::chunks_from_recorded_end(&*context.log.view(), &file)?;
+        let is_here =
+            |index: &ChunkIndex| read::file_chunk(&*context.log.view(), file.id, *index) == Ok(handle);
+        let Some(index) = ending.map(ChunkIndex::from_raw).rfind(is_here) else { return Ok(()) };
         // The chunk may have other servers and another form by now.
         let survey = survey_chunk(context, reign, &chunk).await?;
         let longest = survey.pieces.iter().map(|piece| u64::from(piece.state.length)).max();
@@ -242,6 +243,10 @@ async fn complete_file(
 
 fn is_lost(context: &Context, chunk: &Chunk) -> bool {
     context.soft.with(|cluster, view, now| {
+        // Clients may have written it since the restore, so it waits for its servers.
+        if id_skip::was_confirmed_before_skip(view, chunk) != Ok(true) {
+            return false;
+        }
         // Guard coded_looks_lost: if the form has changed since the backup, no member has the piece that the row names.
         let involves_shards =
             chunk.coded().is_some() || !cluster.shards_of(chunk.handle, &chunk.members).is_empty();

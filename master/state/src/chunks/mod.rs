@@ -1,6 +1,6 @@
 //! Commands that change chunks, or which chunks a file has.
 //!
-//! May use: `change`, `events`, `id_skip`, `lookup`, `metadata`, `schema`.
+//! May use: `change`, `events`, `id_skip`, `incarnation`, `lookup`, `metadata`, `schema`.
 
 pub mod add_chunk;
 pub(crate) mod append_across;

@@ -10,9 +10,10 @@ use crate::chunks::{copy_on_write, lease, truncate, write_tracking};
 use crate::events::note;
 use crate::lookup::{frozen, read};
 use crate::metadata::{directory_sums, extended_attributes};
-use crate::schema::command::{INCARNATIONS_LEVEL, PRECONDITIONS_LEVEL};
+use crate::schema::command::{INCARNATIONS_LEVEL, PRECONDITIONS_LEVEL, RESTORE_CHECKS_LEVEL};
 use crate::schema::format::Chunk;
 use crate::schema::reply::{Applied, GrantRule, Rejected};
+use crate::{id_skip, incarnation};
 
 /// Arguments of [`replace_lost_chunk`], as in [`Command::ReplaceLost`](crate::Command::ReplaceLost).
 pub(crate) struct Replacement<'a> {
@@ -46,6 +47,16 @@ pub(crate) fn replace_lost_chunk(
         let last = read::file_chunk(change.view(), file, ChunkIndex::from_raw(old.chunk_count - 1))?;
         if last.raw() >= read::first_id_after_skip(change.view())? {
             return Err(Rejected::Changed { entry: file });
+        }
+    }
+    // Once clients use the restored files, a chunk with a new grant may have acknowledged writes that the copy lacks.
+    if change.level() >= RESTORE_CHECKS_LEVEL && !incarnation::is_restoring(change.view())? {
+        for at in (index.raw()..old.chunk_count).take_while(|at| is_last || *at == index.raw()) {
+            let handle = read::file_chunk(change.view(), file, ChunkIndex::from_raw(at))?;
+            if id_skip::was_confirmed_after_orphan(change.view(), &read::chunk(change.view(), handle)?, copy)?
+            {
+                return Err(Rejected::Changed { entry: file });
+            }
         }
     }
     // The copy must be an orphan, made after the backup: then no other file has this chunk.

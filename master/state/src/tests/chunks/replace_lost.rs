@@ -70,3 +70,37 @@ fn only_unknown_copies_replace_a_chunk_and_only_once() {
     replace(&mut world, (2, COPY), true).unwrap();
     assert!(matches!(replace(&mut world, (2, COPY), true), Err(Rejected::NoSuchChunk { .. })));
 }
+
+#[test]
+fn chunk_that_was_granted_since_the_restore_is_not_replaced() {
+    for (level, granted, is_last, is_restoring, is_replaced) in [
+        (24, 2, false, false, true),
+        (25, 2, false, false, false),
+        (25, 3, false, false, true),
+        (25, 3, true, false, false),
+        (25, 2, true, true, true),
+    ] {
+        let mut world = restored();
+        world.run_lines(&format!("level {level}; grant c{granted} v1 1,2 1,2 1"));
+        let version = read::chunk(&world.memory, ChunkHandle::from_raw(granted)).unwrap().version;
+        world.run_lines(&format!("confirm c{granted} {version} 9"));
+        if is_restoring {
+            let begin = Command::BeginIncarnation { former: Vec::new() };
+            world.apply(&Proposal::internal(UnixMs::default(), begin)).reply.unwrap();
+        }
+        let expected =
+            if is_replaced { Ok(Applied::Done {}) } else { Err(Rejected::Changed { entry: FILE }) };
+        assert_eq!(replace(&mut world, (2, COPY), is_last), expected, "version {level}, c{granted}");
+    }
+}
+
+#[test]
+fn later_restart_hides_no_grant_since_the_restore() {
+    let mut world = restored();
+    world.run_lines("level 25; grant c2 v1 1,2 1,2 1");
+    let version = read::chunk(&world.memory, ChunkHandle::from_raw(2)).unwrap().version;
+    world.run_lines(&format!("confirm c2 {version} 9; skip"));
+    assert_eq!(replace(&mut world, (2, COPY), false), Err(Rejected::Changed { entry: FILE }));
+    let later_copy = ChunkHandle::from_raw(version.raw());
+    assert_eq!(replace(&mut world, (2, later_copy), false), Ok(Applied::Done {}));
+}

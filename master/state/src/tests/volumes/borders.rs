@@ -288,7 +288,7 @@ fn search_names_each_volume_that_it_enters_once() {
 
 #[test]
 fn restored_root_group_skips_server_ids_that_volumes_may_know() {
-    let mut root = root_group();
+    let mut root = world_at_cluster_version(24);
     let skipped_by_restore = |root: &mut World| {
         let next = |root: &World| read::counters(&root.memory).unwrap().next_server.raw();
         let before = next(root);
@@ -298,4 +298,5 @@ fn restored_root_group_skips_server_ids_that_volumes_may_know() {
     assert_eq!(skipped_by_restore(&mut root), 0);
     root.add_volume(1, "/a/v");
     assert_eq!(skipped_by_restore(&mut root), 100);
+    assert_eq!(skipped_by_restore(&mut root_group()), 100, "later versions skip them without volumes, too");
 }
