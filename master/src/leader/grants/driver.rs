@@ -521,7 +521,8 @@ impl GrantDriver {
             verify: alone || is_any_alive,
             allows_gaps: !may_have_blocks,
             lost_blocks: lost_blocks.bitmap().to_vec().into(),
-            copy_bytes_per_second: self.copy_rate(pending)?,
+            // No limit: a writer may begin to wait for any grant. Repairs prefetch at the repair rate, and begin at that pace.
+            copy_bytes_per_second: 0,
         };
         let answer = tokio::select! {
             answer = self.context.servers.reconcile(reign, pending.primary, request) => answer,
@@ -568,13 +569,6 @@ impl GrantDriver {
             is_any_alive: with_blocks().any(|it| it.state != ReplicaState::Away),
             lost_blocks: corrupt_in_all(with_blocks()),
         })
-    }
-
-    /// How many bytes per second the members of a grant may copy; 0 means no limit. Only grants that
-    /// allow no writes are limited, because no client waits for them.
-    fn copy_rate(&self, pending: &PendingGrant) -> Result<u64> {
-        let rate = read::repair_rate(&*self.context.log.view())?;
-        Ok(if pending.writer { 0 } else { rate })
     }
 
     /// Grant step 5: commits the confirm.

@@ -11,6 +11,7 @@ use gfs_state::lookup::read;
 use gfs_state::{Chunk, Rejected, View};
 use parking_lot::Mutex;
 
+use super::driver::Setback;
 use super::options::GrantOptions;
 use crate::cluster::Reign;
 use crate::leader::shared::context::Context;
@@ -36,7 +37,7 @@ impl UndecidedWrites {
         chunk: &Chunk,
         member: ServerId,
         options: &GrantOptions,
-    ) -> Result<()> {
+    ) -> Result<(), Setback> {
         let wanted = chunk.goal.min(read::min_replicas(&*context.log.view())?);
         if chunk.members.len() < 2
             || wanted < 2
@@ -44,9 +45,11 @@ impl UndecidedWrites {
         {
             return Ok(());
         }
-        // The grant finds out what else is wrong with the member.
-        let Ok(replica) = context.servers.inspect_replica(reign, member, chunk.handle).await else {
-            return Ok(());
+        // Without an answer the member may have such writes, even if it then carries out the grant.
+        let replica = match context.servers.inspect_replica(reign, member, chunk.handle).await {
+            Ok(replica) => replica,
+            Err(Error::StaleTerm { .. }) => return Err(Error::NotLeader { leader: None }.into()),
+            Err(error) => return Err(Setback::Members(vec![(member, error)])),
         };
         // A former primary knows that it has not acknowledged them.
         let is_unacknowledged = replica.committed_serial.is_some_and(|committed| committed < replica.serial);
@@ -54,8 +57,10 @@ impl UndecidedWrites {
             && is_other_member_expected(context, chunk, member)
             && self.begin_or_continue_wait(chunk, context.clock.moment()) < RETURN_TIMEOUT;
         match options.decides_writes {
-            true if is_undecided => Err(Error::GrantPending { handle: chunk.handle }),
-            false if is_undecided || is_unacknowledged => Err(Error::NotEnoughServers { wanted, alive: 1 }),
+            true if is_undecided => Err(Error::GrantPending { handle: chunk.handle }.into()),
+            false if is_undecided || is_unacknowledged => {
+                Err(Error::NotEnoughServers { wanted, alive: 1 }.into())
+            }
             _ => Ok(()),
         }
     }

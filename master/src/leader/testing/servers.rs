@@ -36,6 +36,10 @@ pub(in crate::leader) enum Mood {
     CutOff,
     /// Has not learnt yet that its last mutation is committed.
     Uninformed,
+    /// Fails when it is asked about a replica, but carries out all other orders.
+    Uninspectable,
+    /// Takes half a minute for a reconciliation whose rate is limited.
+    Throttled,
     /// Runs a release that deletes one replica with each order, and takes 10 ms for that.
     Older,
 }
@@ -210,6 +214,8 @@ impl Orders for Servers {
             if mood == Mood::Slow {
                 self.record(format!("{}: reconcile v{}, for ever", target.server, request.version));
                 self.woken.notified().await;
+            } else if mood == Mood::Throttled && request.copy_bytes_per_second > 0 {
+                tokio::time::sleep(Duration::from_secs(30)).await;
             } else if mood == Mood::CutOff {
                 self.cut_off(target.server, request.handle, request.version)?;
             }
@@ -307,6 +313,9 @@ impl Orders for Servers {
     ) -> BoxFuture<'_, Result<pb::InspectReplicaReply>> {
         Box::pin(async move {
             let mood = self.reach(&target).await?;
+            if mood == Mood::Uninspectable {
+                return Err(Error::unavailable("no answer"));
+            }
             let of_it = |(handle, _, server): &&(u64, u64, u64)| {
                 *handle == request.handle && *server == target.server.raw()
             };

@@ -152,3 +152,33 @@ async fn failed_repairs_do_not_delay_other_repairs() {
         assert!(chunk.version.raw() < 30, "repair is repeated without a pause: {}", chunk.version);
     }
 }
+
+// Guard lone_member_publishes.
+#[tokio::test(start_paused = true)]
+async fn lone_member_with_unknown_writes_gets_no_grant() {
+    for options in [GrantOptions::read_only(), GrantOptions::new(false)] {
+        let stage = Stage::new(3);
+        let handle = stage.leased_chunk().await;
+        stage.servers.write(handle);
+        stage.servers.set(1, Mood::Uninspectable);
+        let (before, options) = (stage.chunk(handle), options.avoiding([server(2), server(3)].into()));
+        let granted =
+            stage.during(stage.parts.grants.run_or_await_grant(&stage.reign, handle, options)).await;
+        assert!(granted.0.is_err());
+        assert_eq!(stage.chunk(handle), before);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writer_does_not_wait_for_the_repair_rate() {
+    let stage = Stage::new(4);
+    let handle = stage.leased_chunk().await;
+    let grants = &stage.parts.grants;
+    let idle = GrantOptions { writer: false, ..without(&[3]) };
+    stage.during(grants.run_or_await_grant(&stage.reign, handle, idle.clone())).await.0.unwrap();
+    (1..=2).for_each(|server| stage.servers.set(server, Mood::Throttled));
+    let repair = GrantOptions { wanted_members: WantedMembers::Goal, ..idle };
+    grants.start_grant(&stage.reign, handle, repair).unwrap();
+    let leased = stage.during(stage.parts.leases.lease_chunk(&stage.reign, handle, None)).await.0.unwrap();
+    assert_eq!(leased.members.len(), 3);
+}
