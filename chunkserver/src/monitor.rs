@@ -3,7 +3,7 @@
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use gfs_proto::id::ClusterId;
-use gfs_proto::monitor::{Monitored, REQUEST_ERRORS, REQUEST_SECONDS, gauge_value};
+use gfs_proto::monitor::{Monitored, gauge_value};
 use gfs_proto::process::Described;
 use gfs_proto::{Result, pb};
 use metrics::gauge;
@@ -11,34 +11,6 @@ use metrics::gauge;
 use crate::state::groups::Groups;
 use crate::state::server::Chunkserver;
 use crate::state::upkeep::disk_reports;
-
-pub(crate) async fn run_with_request_metrics<T>(
-    server: &Chunkserver,
-    request: &'static str,
-    work: impl Future<Output = Result<T>>,
-) -> Result<T> {
-    let started = server.now();
-    let result = work.await;
-    let seconds = server.now().since(started).as_secs_f64();
-    metrics::histogram!(REQUEST_SECONDS, "request" => request).record(seconds);
-    server.shared.traffic.count_call(result.as_ref().is_err_and(gfs_proto::Error::is_fault));
-    if let Err(error) = &result {
-        metrics::counter!(REQUEST_ERRORS, "request" => request, "code" => format!("{:?}", error.grpc_code()))
-            .increment(1);
-    }
-    result
-}
-fn reason_not_ready(server: &Chunkserver) -> Option<String> {
-    if !server.is_validated() {
-        let text = "no leading master has answered within 3 s: is one running, and is --masters right?";
-        return Some(text.to_owned());
-    }
-    let failures = disk_reports(server)
-        .into_iter()
-        .map(|(disk, _)| disk.failure.map(|failure| format!("{}: {failure}", disk.directory.display())));
-    let failures: Option<Vec<String>> = failures.collect();
-    failures.map(|failures| format!("no disk works: {}", failures.join("; ")))
-}
 
 fn publish_health(directory: &str, health: &pb::DiskHealth) {
     let count = |name: &'static str, value| {

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use gfs_proto::access::Gate;
 use gfs_proto::frame::Payload;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, RequestId, ServerId, Uuid};
-use gfs_proto::{Error, Result, pb};
+use gfs_proto::monitor::{REQUEST_ERRORS, REQUEST_SECONDS};
+use gfs_proto::{Error, Result, fault, pb};
 
-use super::{draft, prefetch, read, waiting_read, write};
+use super::{coded_read, draft, prefetch, read, waiting_read, write};
 use crate::data::{
     ApplyRequest, DraftRequest, ExpectedShard, Handler, PushBuffer, ReadPlan, ReadRequest, WriteRequest,
 };
-use crate::monitor;
-use crate::requests::coded_read;
 use crate::state::groups::Groups;
+use crate::state::server::Chunkserver;
 use crate::store::ReadFrom;
 
 /// Serves the requests of the data plane from this server's replicas. The greeting is the root group's.
@@ -30,6 +30,49 @@ impl ReplicaHandler {
             shards.into_iter().map(|shard| shard.stored()).collect()
         }
     }
+}
+
+/// Checks and plans a client's read. `None` if it must be repeated with `request.verify`, to read into memory.
+async fn read_chunk(
+    server: &Chunkserver,
+    request: &ReadRequest,
+    buffer: &Arc<PushBuffer>,
+) -> Result<Option<ReadPlan>> {
+    fault::try_reach("replica::read_received").await?;
+    let plan = match coded_read::admit_coded_read(server, request)? {
+        Some(read) => coded_read::finish_coded_read(server, read, request, buffer).await?,
+        None => read::plan_replica_read(server, request).await?,
+    };
+    fault::reach("replica::before_read_served").await;
+    Ok(plan)
+}
+
+async fn run_with_request_metrics<T>(
+    server: &Chunkserver,
+    request: &'static str,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let started = server.now();
+    let result = work.await;
+    let seconds = server.now().since(started).as_secs_f64();
+    metrics::histogram!(REQUEST_SECONDS, "request" => request).record(seconds);
+    server.shared.traffic.count_call(result.as_ref().is_err_and(Error::is_fault));
+    if let Err(error) = &result {
+        metrics::counter!(REQUEST_ERRORS, "request" => request, "code" => format!("{:?}", error.grpc_code()))
+            .increment(1);
+    }
+    result
+}
+fn reason_not_ready(server: &Chunkserver) -> Option<String> {
+    if !server.is_validated() {
+        let text = "no leading master has answered within 3 s: is one running, and is --masters right?";
+        return Some(text.to_owned());
+    }
+    let failures = disk_reports(server)
+        .into_iter()
+        .map(|(disk, _)| disk.failure.map(|failure| format!("{}: {failure}", disk.directory.display())));
+    let failures: Option<Vec<String>> = failures.collect();
+    failures.map(|failures| format!("no disk works: {}", failures.join("; ")))
 }
 
 impl Handler for ReplicaHandler {
@@ -49,14 +92,12 @@ impl Handler for ReplicaHandler {
     async fn mutate(&self, request: WriteRequest, payload: Result<Payload>) -> Result<pb::WriteReplyMeta> {
         let server = self.0.for_frame(request.handle)?;
         server.shared.traffic.count_written(request.length.into());
-        monitor::run_with_request_metrics(server, "write", write::mutate_chunk(server, request, payload))
-            .await
+        run_with_request_metrics(server, "write", write::mutate_chunk(server, request, payload)).await
     }
 
     async fn apply(&self, request: ApplyRequest, payload: Result<Payload>) -> Result<()> {
         let server = self.0.for_frame(request.handle)?;
-        monitor::run_with_request_metrics(server, "apply", write::apply_ordered(server, request, payload))
-            .await
+        run_with_request_metrics(server, "apply", write::apply_ordered(server, request, payload)).await
     }
 
     async fn store_draft(&self, request: DraftRequest, payload: Payload) -> Result<()> {
@@ -64,7 +105,7 @@ impl Handler for ReplicaHandler {
         if !request.is_from_member {
             server.shared.traffic.count_written(payload.bytes.len() as u64);
         }
-        monitor::run_with_request_metrics(
+        run_with_request_metrics(
             server,
             "draft",
             draft::store_and_replicate_draft(server, &request, &payload),
@@ -74,9 +115,7 @@ impl Handler for ReplicaHandler {
 
     async fn read(&self, request: ReadRequest, buffer: &Arc<PushBuffer>) -> Result<Option<ReadPlan>> {
         let server = self.0.for_frame(request.handle)?;
-        let plan =
-            monitor::run_with_request_metrics(server, "read", read::read_chunk(server, &request, buffer))
-                .await;
+        let plan = run_with_request_metrics(server, "read", read_chunk(server, &request, buffer)).await;
         if let Ok(Some(plan)) = &plan {
             let length = request.length.min(plan.committed_length.saturating_sub(request.offset));
             server.shared.traffic.count_read(length.into());

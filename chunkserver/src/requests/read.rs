@@ -1,6 +1,5 @@
 //! Serves reads: only committed bytes, only from validated replicas (promises P3 and P6).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
@@ -8,10 +7,9 @@ use gfs_proto::link::Peer;
 use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::{Error, Result, fault, pb};
 
+use crate::data::ReadRequest;
 use crate::data::read::{ReadPart, ReadPlan, StoredChunk, plan_parts_and_read_edges};
-use crate::data::{PushBuffer, ReadRequest};
 use crate::replica::{ChunkPosition, ReadDecision, ReadQuery};
-use crate::requests::coded_read::{admit_coded_read, finish_coded_read};
 use crate::state::chunk::{Chunk, State};
 use crate::state::server::Chunkserver;
 use crate::state::upkeep::{mark_committed, report_unknown_commit};
@@ -32,22 +30,10 @@ enum ReadStep {
     Wait,
 }
 
-/// Checks and plans a client's read. `None` if it must be repeated with `request.verify`, to read into memory.
-pub(crate) async fn read_chunk(
+pub(super) async fn plan_replica_read(
     server: &Chunkserver,
     request: &ReadRequest,
-    buffer: &Arc<PushBuffer>,
 ) -> Result<Option<ReadPlan>> {
-    fault::try_reach("replica::read_received").await?;
-    let plan = match admit_coded_read(server, request)? {
-        Some(read) => finish_coded_read(server, read, request, buffer).await?,
-        None => plan_replica_read(server, request).await?,
-    };
-    fault::reach("replica::before_read_served").await;
-    Ok(plan)
-}
-
-async fn plan_replica_read(server: &Chunkserver, request: &ReadRequest) -> Result<Option<ReadPlan>> {
     let chunk = server.chunk_for_request(request.handle)?;
     let end = server.now().plus(request.timeout);
     // Set to the chunk's version right after its primary has told this server what is committed.

@@ -7,7 +7,7 @@
 //! - `shard_reader`: reads the payload of any shard, and decodes it from others if necessary
 //! - `for_client`: serves any range of the chunk
 //!
-//! May use: nothing beside it.
+//! May use: `read`.
 
 mod for_client;
 mod for_sibling;
