@@ -119,7 +119,7 @@ impl Stage {
         Self::start(Start::Bootstrap).await
     }
     async fn start(start: Start) -> Self {
-        Self::start_in(tempfile::tempdir_in(gfs_prerequisites::tmpfs_or_temp_dir()).unwrap(), start).await
+        Self::start_in(tempfile::tempdir().unwrap(), start).await
     }
     async fn start_in(dir: tempfile::TempDir, start: Start) -> Self {
         let listener = TcpNet.listen("127.0.0.1:0").await.unwrap();

@@ -189,13 +189,7 @@ pub(super) fn own_address() -> String {
 }
 
 pub(super) async fn start_with(environment: &Environment, start_mode: StartMode) -> Running {
-    start_in(
-        environment,
-        tempfile::tempdir_in(gfs_prerequisites::tmpfs_or_temp_dir()).unwrap(),
-        &own_address(),
-        start_mode,
-    )
-    .await
+    start_in(environment, tempfile::tempdir().unwrap(), &own_address(), start_mode).await
 }
 
 impl Running {
