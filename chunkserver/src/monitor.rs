@@ -12,6 +12,18 @@ use crate::state::groups::Groups;
 use crate::state::server::Chunkserver;
 use crate::state::upkeep::disk_reports;
 
+fn reason_not_ready(server: &Chunkserver) -> Option<String> {
+    if !server.is_validated() {
+        let text = "no leading master has answered within 3 s: is one running, and is --masters right?";
+        return Some(text.to_owned());
+    }
+    let failures = disk_reports(server)
+        .into_iter()
+        .map(|(disk, _)| disk.failure.map(|failure| format!("{}: {failure}", disk.directory.display())));
+    let failures: Option<Vec<String>> = failures.collect();
+    failures.map(|failures| format!("no disk works: {}", failures.join("; ")))
+}
+
 fn publish_health(directory: &str, health: &pb::DiskHealth) {
     let count = |name: &'static str, value| {
         metrics::counter!(name, "directory" => directory.to_owned()).absolute(value)

@@ -63,17 +63,6 @@ async fn run_with_request_metrics<T>(
     }
     result
 }
-fn reason_not_ready(server: &Chunkserver) -> Option<String> {
-    if !server.is_validated() {
-        let text = "no leading master has answered within 3 s: is one running, and is --masters right?";
-        return Some(text.to_owned());
-    }
-    let failures = disk_reports(server)
-        .into_iter()
-        .map(|(disk, _)| disk.failure.map(|failure| format!("{}: {failure}", disk.directory.display())));
-    let failures: Option<Vec<String>> = failures.collect();
-    failures.map(|failures| format!("no disk works: {}", failures.join("; ")))
-}
 
 impl Handler for ReplicaHandler {
     fn identity(&self) -> Result<(ClusterId, ServerId)> {
