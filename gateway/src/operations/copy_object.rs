@@ -1,7 +1,7 @@
 //! `CopyObject`. Source and copy share their data until one of them is written. Between volumes, from old
 //! versions, and with lent rights, the data is streamed.
 
-use gfs_client::fs::{self, Attributes, Changes, New, Versioning};
+use gfs_client::fs::{self, Attributes, Changes, File, New, Versioning};
 use s3s::dto::{
     CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource, ETag, MetadataDirective,
     TaggingDirective,
@@ -33,6 +33,13 @@ pub(crate) struct Source {
     is_lent: bool,
     /// Whether the request names a version.
     has_version: bool,
+}
+
+/// How the masters have found the source of a snapshot.
+#[derive(PartialEq, Eq)]
+enum CopiedBy {
+    Id,
+    Path,
 }
 
 /// What a request wants of its source, and what it changes in the copy.
@@ -246,13 +253,17 @@ impl Gateway {
             {
                 None => kept = Box::pin(self.stream_content(&object, &staging, &hidden)).await?,
                 Some(Err(error)) => return Err(to_replaced_or_s3_error(error)),
-                Some(Ok(())) => {
+                Some(Ok(copied_by)) => {
                     let opened = fs.open_with_attributes(&hidden, &[CONTENT, HEADERS, TAGS]).await;
                     let (file, copy) = opened.map_err(to_s3_error)?;
+                    // A link or directory in the path can be replaced and put back, which only the chunks reveal.
+                    let is_of_object = copied_by == CopiedBy::Id || self.has_chunks_of(&object, &file).await;
                     // Guard copy_of_another: an id is never used again, and each change raises the counter. Times can be set.
                     let identity = |file: &Attributes| (file.id, file.change);
                     let present = fs.attributes(source.address.path()).await;
-                    if !present.is_ok_and(|present| identity(&present) == identity(&object.attributes)) {
+                    if !is_of_object
+                        || !present.is_ok_and(|present| identity(&present) == identity(&object.attributes))
+                    {
                         // The source may have been replaced before the snapshot. The newer object is as good, unless it is another version or
                         // there are conditions.
                         if request.has_conditions() || object.version.is_some() {
@@ -273,15 +284,24 @@ impl Gateway {
         copied
     }
 
-    /// Copies by id, because a link or directory in the path can be replaced and put back unnoticed. The path serves if
-    /// the object has gone since its lookup, is too large for that call, or the masters lack it.
-    async fn snapshot_source(&self, source: &Source, object: &Object, hidden: &str) -> fs::Result<()> {
+    /// Copies by id. The path serves if the object has gone since its lookup, is too large for that call, or the
+    /// masters lack it.
+    async fn snapshot_source(&self, source: &Source, object: &Object, hidden: &str) -> fs::Result<CopiedBy> {
         match self.store.fs.copy_file(object.attributes.id, hidden).await {
             Err(error) if failed_with!(error, NotFound | Denied | TooLarge | NotUpgraded) => {
-                self.store.fs.copy(source.address.path(), hidden).await
+                self.store.fs.copy(source.address.path(), hidden).await.map(|()| CopiedBy::Path)
             }
-            made => made.map(drop),
+            made => made.map(|_| CopiedBy::Id),
         }
+    }
+
+    /// Whether `copy` is known to share all its chunks with the object, and so to have its content.
+    async fn has_chunks_of(&self, object: &Object, copy: &File) -> bool {
+        let (Some(source), admin) = (&object.file, self.store.fs.admin()) else { return false };
+        let Ok((ours, theirs)) = tokio::try_join!(admin.chunks(copy), admin.chunks(source)) else {
+            return false;
+        };
+        ours.iter().map(|chunk| chunk.handle).eq(theirs.iter().map(|chunk| chunk.handle))
     }
 
     /// Copies the content to a new file. Returns the records of the source that describe the copy, too.
