@@ -14,7 +14,7 @@ use gfs_proto::time::UnixMs;
 use crate::lookup::{coding_rules, read};
 use crate::schema::actor::Actor;
 use crate::schema::codec::{Encodable, encode};
-use crate::schema::command::{ACCESS_LEVEL, ATTRIBUTES_LEVEL, DATES_LEVEL};
+use crate::schema::command::{ACCESS_LEVEL, ATTRIBUTES_LEVEL, DATES_LEVEL, RESTORE_CHECKS_LEVEL};
 use crate::schema::format::{
     self, AcceptedReplica, Chunk, CopyOrigin, Counters, DraftRange, Entry, EntryKind, Master, Place, Point,
     Server, ServerDirectories, Session, Settings, SnapshotBuild, Sums, TrashRecord, UncountedEntries,
@@ -479,15 +479,18 @@ impl<'a> Change<'a> {
     pub(crate) fn put_first_id_after_skip(&mut self, first: u64) {
         self.overlay.put(Table::System, system::FIRST_ID.to_vec(), encode(&first));
     }
-    /// Records that the handles `from..until` were skipped (docs/develop/decisions/0026). An adjacent range is extended.
+    /// Records that the handles `from..until` were skipped (docs/develop/decisions/0026). An adjacent range is extended,
+    /// unless an earlier skip ends there: `ReplaceLost` needs the first id after each skip.
     pub(crate) fn put_skipped_handles(
         &mut self,
-        from: ChunkHandle,
+        mut from: ChunkHandle,
         until: ChunkHandle,
     ) -> Result<(), Rejected> {
-        let before = system::skipped_handles_key(from);
-        let from = read::row(self.view(), Table::System, &before)?.unwrap_or(from);
-        self.remove_system_row(before);
+        if self.level() < RESTORE_CHECKS_LEVEL || from.raw() != read::first_id_after_skip(self.view())? {
+            let before = system::skipped_handles_key(from);
+            from = read::row(self.view(), Table::System, &before)?.unwrap_or(from);
+            self.remove_system_row(before);
+        }
         self.overlay.put(Table::System, system::skipped_handles_key(until), encode(&from));
         Ok(())
     }

@@ -11,9 +11,9 @@ use gfs_proto::volume::Group;
 
 use crate::change::Change;
 use crate::lookup::{read, volumes};
-use crate::schema::format::{Chunk, system};
+use crate::schema::format::Chunk;
 use crate::schema::reply::{Applied, Rejected};
-use crate::schema::table::{Table, View};
+use crate::schema::table::View;
 
 /// The start of 2026. Ids are computed from the time that has passed since then.
 const DATED_FROM: UnixMs = UnixMs::from_raw(1_767_225_600_000);
@@ -77,21 +77,12 @@ pub(crate) fn next_version(
 
 /// Whether no grant of the chunk was confirmed since the last skip of ids. Only then can its row be older than its pieces.
 pub fn was_confirmed_before_skip(view: &dyn View, chunk: &Chunk) -> Result<bool, Rejected> {
-    let first = read::first_id_after_skip(view)?;
-    Ok(chunk.handle.raw() < first && chunk.confirmed.raw() < first)
+    Ok(was_confirmed_before(chunk, read::first_id_after_skip(view)?))
 }
 
-/// Whether a grant of the chunk was confirmed since the restore that made this orphan. All masters may have restarted since.
-pub(crate) fn was_confirmed_after_orphan(
-    view: &dyn View,
-    chunk: &Chunk,
-    orphan: ChunkHandle,
-) -> Result<bool, Rejected> {
-    let jump: Option<(ChunkVersion, ChunkVersion)> =
-        read::row(view, Table::System, &system::skipped_versions_key(chunk.handle))?;
-    // A version jumps to the first id after a skip.
-    let has_jumped_past = jump.is_some_and(|(_, next)| orphan.raw() < next.raw() && next <= chunk.confirmed);
-    Ok(has_jumped_past || !was_confirmed_before_skip(view, chunk)?)
+/// The same for any skip, which is given by the first id after it.
+pub(crate) fn was_confirmed_before(chunk: &Chunk, first: u64) -> bool {
+    chunk.handle.raw() < first && chunk.confirmed.raw() < first
 }
 
 /// Forgets which handles `skip_ids` has skipped. Replicas with these handles are then deleted as garbage.

@@ -50,11 +50,14 @@ pub(crate) fn replace_lost_chunk(
         }
     }
     // Once clients use the restored files, a chunk with a new grant may have acknowledged writes that the copy lacks.
-    if change.level() >= RESTORE_CHECKS_LEVEL && !incarnation::is_restoring(change.view())? {
+    // The skip of ids that made the copy an orphan marks the restore, however often all masters have restarted since.
+    if change.level() >= RESTORE_CHECKS_LEVEL
+        && !incarnation::is_restoring(change.view())?
+        && let Some(first) = read::end_of_skipped_range(change.view(), copy)?
+    {
         for at in (index.raw()..old.chunk_count).take_while(|at| is_last || *at == index.raw()) {
             let handle = read::file_chunk(change.view(), file, ChunkIndex::from_raw(at))?;
-            if id_skip::was_confirmed_after_orphan(change.view(), &read::chunk(change.view(), handle)?, copy)?
-            {
+            if !id_skip::was_confirmed_before(&read::chunk(change.view(), handle)?, first.raw()) {
                 return Err(Rejected::Changed { entry: file });
             }
         }

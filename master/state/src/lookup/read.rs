@@ -109,10 +109,19 @@ pub fn skipped_ranges_after(view: &dyn View, handle: ChunkHandle) -> Result<Vec<
 /// Whether the handle lies in a range that was skipped at a restart of all masters. A chunk with such a handle was
 /// made after the backup from which this state was restored (docs/develop/decisions/0026).
 pub fn is_skipped(view: &dyn View, handle: ChunkHandle) -> Result<bool, Rejected> {
+    Ok(end_of_skipped_range(view, handle)?.is_some())
+}
+
+/// The first handle after the skipped range that contains this one.
+pub(crate) fn end_of_skipped_range(
+    view: &dyn View,
+    handle: ChunkHandle,
+) -> Result<Option<ChunkHandle>, Rejected> {
     let after = ChunkHandle::from_raw(handle.raw().saturating_add(1));
     let next = view.scan(Table::System, &system::skipped_handles_key(after), &[system::SKIPPED + 1], 1);
-    let from = next.first().map(|(_, from)| decode_value::<ChunkHandle>(from)).transpose()?;
-    Ok(from.is_some_and(|from| from <= handle))
+    let Some((key, from)) = next.first() else { return Ok(None) };
+    let until = system::parse_skipped_handles_key(key).ok_or(Rejected::Damaged {})?;
+    Ok((decode_value::<ChunkHandle>(from)? <= handle).then_some(until))
 }
 
 /// Whether a piece is an orphan: its handle or version was assigned after the backup that this state comes from.

@@ -621,6 +621,9 @@ pub mod system {
     pub(crate) fn skipped_handles_key(until: ChunkHandle) -> Vec<u8> {
         concat(&[SKIPPED], &until.raw().to_be_bytes())
     }
+    pub(crate) fn parse_skipped_handles_key(key: &[u8]) -> Option<ChunkHandle> {
+        Some(ChunkHandle::from_raw(u64::from_be_bytes(key.strip_prefix(&[SKIPPED])?.try_into().ok()?)))
+    }
     pub(crate) fn decision_count_key(handle: ChunkHandle) -> Vec<u8> {
         concat(&[DECISIONS], &handle.raw().to_be_bytes())
     }

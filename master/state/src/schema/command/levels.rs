@@ -36,7 +36,8 @@
 ///   running snapshot needs
 /// - 24: tag 139. The chunks that a truncation has frozen and cut off are collected at once
 /// - 25: no new tags. Snapshots keep hard links and raise the goals of their chunks, and large ones follow renames. `ReplaceLost`
-///   spares chunks that were granted since the restore. Each restore skips ids of chunkservers
+///   spares chunks that were granted since the restore. Each restore skips ids of chunkservers. Each skip of ids has its
+///   own range of handles
 pub const LEVEL: u32 = 25;
 
 /// From this cluster version on, a snapshot keeps hard links and raises the goals of its chunks, and a large one finds its source

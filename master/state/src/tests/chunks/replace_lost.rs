@@ -101,6 +101,9 @@ fn later_restart_hides_no_grant_since_the_restore() {
     let version = read::chunk(&world.memory, ChunkHandle::from_raw(2)).unwrap().version;
     world.run_lines(&format!("confirm c2 {version} 9; skip"));
     assert_eq!(replace(&mut world, (2, COPY), false), Err(Rejected::Changed { entry: FILE }));
+    world.run_lines(&format!("grant c2 {version} 1,2 1,2 1"));
+    let refused = replace(&mut world, (2, COPY), false);
+    assert_eq!(refused, Err(Rejected::Changed { entry: FILE }), "nor does an unconfirmed grant");
     let later_copy = ChunkHandle::from_raw(version.raw());
     assert_eq!(replace(&mut world, (2, later_copy), false), Ok(Applied::Done {}));
 }
