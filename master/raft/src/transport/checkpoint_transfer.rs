@@ -23,7 +23,8 @@ use crate::storage::types::SnapshotMeta;
 
 const LOG_TARGET: &str = "gfs_master::raft::transport::checkpoint_transfer";
 
-pub(crate) const FRAME_BYTES: usize = 1 << 20;
+/// A frame must cross the link within [`IDLE_TIMEOUT`], so its size sets the slowest link: about 100 kbit/s.
+pub(crate) const FRAME_BYTES: usize = 128 << 10;
 const _: () = assert!(2 * FRAME_BYTES < MESSAGE_BYTES_MAX);
 /// Maximum number of frames queued for the connection.
 const FRAMES_MAX: usize = 4;
@@ -238,6 +239,22 @@ mod tests {
         drop(receiver);
         assert!(!path.exists(), "an incomplete checkpoint was not deleted");
         outcome
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn checkpoint_crosses_a_link_of_200_kbit_per_second() {
+        let (dir, content) = (tempfile::tempdir().unwrap(), vec![7; 8 << 20]);
+        std::fs::write(dir.path().join("a.sst"), &content).unwrap();
+        let file = CheckpointFile { name: "a.sst".into(), length: 8 << 20, crc: crc32fast::hash(&content) };
+        let checkpoint = CheckpointHandle::new(dir.path().into(), SnapshotMeta::default(), vec![file]);
+        let (frames, mut queue) = mpsc::channel::<pb::SnapshotFrame>(FRAMES_MAX);
+        tokio::spawn(async move {
+            while let Some(frame) = queue.recv().await {
+                let bits = 8 * prost::Message::encoded_len(&frame) as u64;
+                tokio::time::sleep(Duration::from_millis(bits / 200)).await;
+            }
+        });
+        assert_eq!(send_file_frames(&frames, &checkpoint).await, Ok(()));
     }
 
     #[test]
