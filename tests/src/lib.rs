@@ -16,6 +16,7 @@ mod ports;
 mod process;
 mod release;
 pub mod s3;
+mod slow_disks;
 mod two_mounts;
 mod wait;
 

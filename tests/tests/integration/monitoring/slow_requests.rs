@@ -101,13 +101,7 @@ async fn fill(cluster: &Cluster, names: usize) {
 /// Starts a cluster whose disks [`slow_disk_flag`] can slow down. Needs `cc`.
 pub(crate) async fn start_with_slow_disks(shape: Shape) -> Cluster {
     let mut cluster = Cluster::prepare_in_memory(shape).unwrap();
-    let flags = cluster.directory().display().to_string();
-    let shim = format!("{flags}/slow_disk.so");
-    std::fs::write(format!("{shim}.c"), include_str!("../../../src/slow_disk.c")).unwrap();
-    let compiler =
-        Command::new("cc").args(["-shared", "-fPIC", "-o", &shim, &format!("{shim}.c"), "-ldl"]).status();
-    assert!(compiler.unwrap().success());
-    cluster.set_variables(&[("LD_PRELOAD", &shim), ("GFS_SLOW_DISKS", &flags)]);
+    cluster.allow_slow_disks().unwrap();
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
     cluster
@@ -115,7 +109,7 @@ pub(crate) async fn start_with_slow_disks(shape: Shape) -> Cluster {
 
 /// The disk of this server is slow while this file exists.
 pub(crate) fn slow_disk_flag(cluster: &Cluster, name: &str) -> PathBuf {
-    cluster.directory().join(cluster.process_id(name).unwrap().to_string())
+    cluster.slow_disk_flag(name).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
