@@ -5,6 +5,7 @@ mod cluster;
 mod coded_files;
 mod disks;
 mod failing_disks;
+mod frozen_clients;
 mod hosts;
 mod leftovers;
 mod linked_files;
