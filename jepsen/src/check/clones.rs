@@ -1,7 +1,7 @@
 //! Judges snapshots of files that one client writes in order: each has the content, the lengths and the modification times of one
-//! moment during its call.
+//! moment during its call. No acknowledged snapshot is missing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use anyhow::Result;
@@ -30,6 +30,8 @@ pub(crate) enum Call {
         series: u64,
         copy: u64,
     },
+    /// Lists the snapshots after the faults, also those in which a series went on.
+    List,
     /// Of a snapshot, after the faults.
     Content {
         series: u64,
@@ -41,6 +43,8 @@ pub(crate) enum Call {
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Reply {
     Done,
+    /// The series and the copy of each.
+    Snapshots(BTreeSet<(u64, u64)>),
     /// In the order of [`NAMES`].
     Content(Vec<FileContent>),
 }
@@ -80,7 +84,12 @@ pub(crate) fn check(text: &str) -> Result<Verdict> {
             (Call::Content { series, copy }, Outcome::Ok { value: Reply::Content(files) }) => {
                 all.entry(*series).or_default().contents.insert(*copy, files);
             }
-            (Call::Content { .. }, _) => verdict.doubt(format!("{:?} was not read back", step.call)),
+            (Call::List, Outcome::Ok { value: Reply::Snapshots(listed) }) => {
+                lost_snapshots(&operations, listed).for_each(|fault| verdict.violation(fault));
+            }
+            (Call::Content { .. } | Call::List, _) => {
+                verdict.doubt(format!("{:?} was not read back", step.call))
+            }
         }
     }
     // A wrong clock can give two writes the same time.
@@ -93,6 +102,15 @@ pub(crate) fn check(text: &str) -> Result<Verdict> {
         verdict.doubt("no snapshot was read back");
     }
     Ok(verdict)
+}
+
+fn lost_snapshots(operations: &[Step], listed: &BTreeSet<(u64, u64)>) -> impl Iterator<Item = String> {
+    operations.iter().filter_map(|step| match (&step.call, &step.outcome) {
+        (&Call::Snapshot { series, copy }, Outcome::Ok { .. }) if !listed.contains(&(series, copy)) => {
+            Some(format!("lost: snapshot {copy}, in series {series}"))
+        }
+        _ => None,
+    })
 }
 
 impl Series<'_> {
@@ -186,6 +204,11 @@ mod tests {
             (14, 15, content(1, [&[1], &[]], 0, 1)),
             (16, 17, content(2, cells, missing_bytes, seconds)),
         ];
+        judge(steps)
+    }
+
+    /// The kinds of the findings about calls that succeed between these times.
+    fn judge(steps: impl IntoIterator<Item = (u64, u64, (Call, Reply))>) -> Vec<String> {
         let mut events = BTreeMap::new();
         for (process, (called, returned, (call, value))) in (0..).zip(steps) {
             events.insert(called, Event::Call { process, at_ns: called, call });
@@ -204,6 +227,15 @@ mod tests {
         good.into_iter().for_each(|cells| assert_eq!(findings(cells, 0, 2), [""; 0]));
         let bad: [[&[u64]; 2]; 3] = [[&[1], &[]], [&[1], &[2, 4]], [&[3, 5], &[2, 4]]];
         bad.into_iter().for_each(|cells| assert_eq!(findings(cells, 0, 2), ["moment"]));
+    }
+
+    #[test]
+    fn acknowledged_snapshot_is_listed() {
+        for (copy, expected) in [(1, &[][..]), (2, &["lost"])] {
+            let snapshot = (Call::Snapshot { series: 1, copy }, Reply::Done);
+            let list = (Call::List, Reply::Snapshots([(1, 1)].into()));
+            assert_eq!(judge([(0, 1, snapshot), (2, 3, list)]), expected);
+        }
     }
 
     #[test]

@@ -22,10 +22,15 @@ use crate::history::outcome::Outcome;
 use crate::history::recorder::Process;
 
 const ROOT: &str = "/clones";
+/// The end of the name of a copy that will be written.
+const CLONE: &str = "-clone";
 /// A series ends after this many writes, so that its files fit into their first chunks.
 const WRITES_MAX: u64 = 400;
 /// Enough for several writes during the build of a large snapshot.
 const BALLAST_ENTRIES: u32 = 2048;
+/// Only one of so many clients takes large snapshots. The masters build one at a time, and while a snapshot waits for its turn,
+/// they catch up with the writes before it.
+const LARGE_ONE_IN: u64 = 8;
 /// A pause of a client, long enough for the masters to record its last writes.
 const REST: Duration = Duration::from_millis(1700);
 
@@ -49,6 +54,7 @@ struct Series<'a> {
     scene: &'a Scene,
     client: &'a Gfs,
     number: u64,
+    is_large: bool,
     directory: String,
     files: Vec<File>,
     /// The number of cells of each file.
@@ -64,10 +70,11 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     let mut dice = scene.dice(number);
     let mut raw_client = RawClient::open(&scene, &mut dice, ROOT).await?;
     let mut processes = [scene.recorder.process(), scene.recorder.process()];
+    let is_large = number.is_multiple_of(LARGE_ONE_IN);
     let mut number = number * TAGS_PER_CLIENT;
     while scene.goes_on_after(processes[0].performed()) {
         number += 1;
-        if let Ok(series) = Series::begin(&scene, &client, number, dice.random_bool(0.4)).await {
+        if let Ok(series) = Series::begin(&scene, &client, number, is_large).await {
             series.run(&mut processes, &mut raw_client, &mut dice).await?;
         }
         tokio::time::sleep(AGAIN).await;
@@ -85,6 +92,7 @@ impl<'a> Series<'a> {
             scene,
             client,
             number,
+            is_large,
             directory,
             files,
             cells,
@@ -106,14 +114,13 @@ impl<'a> Series<'a> {
         while is_well && self.writes < WRITES_MAX && self.scene.goes_on_after(writer.performed()) {
             self.scene.rest().await;
             is_well = match dice.random_range(0..100) {
+                // A large snapshot copies the second file last, so writes to it have the most time to slip in.
+                0..50 if self.is_large => self.snapshot_fresh_clone(1, [writer, copier], dice).await?,
                 0..58 => self.write(writer, dice).await?,
                 58..62 => self.replace_by_clone(dice.random_range(0..NAMES.len())).await.is_ok(),
-                // The masters catch up with a file within a second, so some snapshots follow the other steps at once.
                 62..70 => {
-                    self.write_both(writer, dice).await?
-                        && self.replace_by_clone(dice.random_range(0..NAMES.len())).await.is_ok()
-                        && self.write_both(writer, dice).await?
-                        && self.write_during_snapshot(writer, copier, dice).await?
+                    self.snapshot_fresh_clone(dice.random_range(0..NAMES.len()), [writer, copier], dice)
+                        .await?
                 }
                 70..80 => self.snapshot(copier).await?.is_some(),
                 80..85 => self.write_during_snapshot(writer, copier, dice).await?,
@@ -172,6 +179,19 @@ impl<'a> Series<'a> {
         }
     }
 
+    /// Clones a file that is being written, writes the clone, and takes a snapshot at once: the masters catch up within a second.
+    async fn snapshot_fresh_clone<'r>(
+        &mut self,
+        name: usize,
+        [writer, copier]: [&mut Process<'r>; 2],
+        dice: &mut StdRng,
+    ) -> Result<bool> {
+        Ok(self.write_both(writer, dice).await?
+            && self.replace_by_clone(name).await.is_ok()
+            && self.write_both(writer, dice).await?
+            && self.write_during_snapshot(writer, copier, dice).await?)
+    }
+
     async fn write_during_snapshot(
         &mut self,
         writer: &mut Process<'_>,
@@ -193,7 +213,7 @@ impl<'a> Series<'a> {
 
     async fn replace_by_clone(&mut self, name: usize) -> fs::Result<()> {
         let path = format!("{}/{}", self.directory, NAMES[name]);
-        let clone = format!("{path}-clone");
+        let clone = format!("{path}{CLONE}");
         self.client.copy(&path, &clone).await?;
         self.client.rename(clone, &path).replace().await?;
         self.files[name] = self.client.open(path).await?;
@@ -202,7 +222,7 @@ impl<'a> Series<'a> {
 
     /// Continues the series in this snapshot. Renames it first, so that `finish` doesn't judge it as an unchanged snapshot.
     async fn go_on_in(&mut self, snapshot: String) -> fs::Result<()> {
-        self.directory = format!("{snapshot}-clone");
+        self.directory = format!("{snapshot}{CLONE}");
         self.client.rename(snapshot, &self.directory).await?;
         self.files = open_files(self.client, &self.directory).await?;
         Ok(())
@@ -217,9 +237,16 @@ async fn open_files(client: &Gfs, directory: &str) -> fs::Result<Vec<File>> {
 async fn finish(scene: Arc<Scene>) -> Result<()> {
     let client = scene.connect(LAST_TIMEOUT).await?;
     let mut process = scene.recorder.process();
-    for entry in with_retries(async || client.list(scene.path(ROOT)).await).await? {
-        let numbers = entry.name.split_once('-').map(|(series, copy)| (series.parse(), copy.parse()));
-        let Some((Ok(series), Ok(copy))) = numbers else { continue };
+    let entries = with_retries(async || client.list(scene.path(ROOT)).await).await?;
+    let numbers = |name: &str| {
+        name.split_once('-').and_then(|(series, copy)| series.parse().ok().zip(copy.parse().ok()))
+    };
+    let value = Reply::Snapshots(
+        entries.iter().filter_map(|entry| numbers(entry.name.trim_end_matches(CLONE))).collect(),
+    );
+    process.perform(Call::List, async { Outcome::Ok { value } }).await?;
+    for entry in entries {
+        let Some((series, copy)) = numbers(&entry.name) else { continue };
         let mut files = Vec::new();
         for name in NAMES {
             let path = scene.path(&format!("{ROOT}/{}/{name}", entry.name));
