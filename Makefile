@@ -249,18 +249,23 @@ fix: setup
 
 # Runs each workload under each of these mixes: no fault, chunkservers lost, masters lost, restarts, cuts around chunkservers,
 # cuts around masters, bad links, power and disks, changing members, too much load or too few servers, damaged
-# metadata, changes of access, and a bit of everything. Faults of the network and of power need root, iproute2 and xfsprogs, and are left out
-# without them; so is the workload `interfaces` without root and /dev/fuse. With GFS_SECURED=1, all clusters are secured.
+# metadata, changes of access, and a bit of everything. A short run draws only one or two faults of its mix, so some faults also
+# come alone: such a run lasts until its fault has taken effect.
+# Faults of the network and of power need root, iproute2 and xfsprogs, and are left out without them; so is the workload
+# `interfaces` without root and /dev/fuse. With GFS_SECURED=1, all clusters are secured.
 # WORKLOADS=files,interfaces runs only these.
-MIXES = none,kill+pause+mount-pause,leader+leader-pause+master,restart+rolling+storm+startup
+MIXES = none,kill+pause+mount-pause+sync-slow,leader+leader-pause+master,restart+rolling+storm+startup
 MIXES := $(MIXES),cut+cut-clients+cut-data+cut-heartbeats+cut-servers+flap
 MIXES := $(MIXES),cut-leader+cut-master+halves+minority+bridge+ring+deaf+mute
 MIXES := $(MIXES),delay+loss+reorder+duplicate+corrupt+forge+slow
 MIXES := $(MIXES),power+power-one+disk-dead+disk-full+bit-rot,disk-lost+disk-swapped+disk-cloned+join-master+join-shadow+replace
 MIXES := $(MIXES),overload+last-lost,log-damage+table-damage,access+kill+leader
 MIXES := $(MIXES),kill+pause+leader+leader-pause+master+restart+cut+cut-leader+halves+bridge+deaf+mute+flap+loss
+LONE_WORKLOADS = append,files,interfaces,mounted-ends
+LONE_FAULTS = log-damage,table-damage,master-log-damage,sync-slow,mount-pause,mount-hold
 jepsen: setup-tests build
 	$(RUN) gfs-jepsen -- matrix --time 7s --nemesis $(MIXES) $(addprefix --workload=,$(WORKLOADS))
+	$(RUN) gfs-jepsen -- matrix --time 7s --nemesis $(LONE_FAULTS) --workload=$(or $(WORKLOADS),$(LONE_WORKLOADS))
 	$(if $(WORKLOADS),,$(MAKE) jepsen-volumes)
 
 # Clusters with two volumes. An unsecured and a secured one run side by side, because runs mostly wait. WORKLOADS=append,interfaces runs others.

@@ -53,7 +53,7 @@ fn snapshots_of_clones_are_exact() {
 
 #[test]
 fn paused_mounts_and_the_sdk_lengthen_the_same_files() {
-    require!(Need::Root, Need::Fuse);
+    require!(Need::Root, Need::Fuse, Need::Program("python3"));
     expect_good(&Site::open(Placement::Loopback).unwrap().0, "mounted-ends", &["mount-pause"], 2);
 }
 

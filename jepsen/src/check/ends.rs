@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
-use super::{History, count, count_writes, doubt_without, read};
+use super::{History, count, count_writes, doubt_without, pages, read};
 use crate::history::Operation;
 use crate::history::outcome::Outcome;
 use crate::history::verdict::Verdict;
@@ -19,7 +19,7 @@ pub(crate) const NAMES: [&str; 2] = ["a", "z"];
 /// A record begins with its tag and its length, in hexadecimal digits.
 pub(crate) const HEAD_BYTES: usize = 24;
 
-/// A file: its round, and its place in [`NAMES`].
+/// A file: its round, and its place in [`NAMES`] or among the round's files of pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct FileId {
     pub(crate) round: u64,
@@ -40,6 +40,14 @@ pub(crate) enum Way {
     /// On a mount, with `O_SYNC` or `O_DSYNC`.
     SyncFlag,
     DataSyncFlag,
+    /// On a mount with `-o sync`, without any other sync.
+    SyncMount,
+    /// On a mount, with `O_DIRECT` and then `fsync`.
+    Direct,
+    /// On a mount, with `ftruncate`, `mmap` and `msync`.
+    Mapped,
+    /// `gfs append`, which pads, or `gfs truncate`.
+    Command,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,6 +78,27 @@ pub(crate) enum Call {
         file: FileId,
         snapshot: Option<u64>,
     },
+    /// Changes a file of pages.
+    Pages(pages::Call),
+    /// Of a file of pages, after the faults.
+    PagesContent {
+        file: FileId,
+    },
+}
+
+impl Call {
+    /// `None` if the call changes no file.
+    pub(crate) fn way(&self) -> Option<Way> {
+        match *self {
+            Self::Append { way, .. } | Self::Extend { way, .. } | Self::Pages(pages::Call { way, .. }) => {
+                Some(way)
+            }
+            Self::Length { .. }
+            | Self::Snapshot { .. }
+            | Self::Content { .. }
+            | Self::PagesContent { .. } => None,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,20 +113,20 @@ pub(crate) enum Reply {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Content {
     chunk_bytes: u64,
-    length: u64,
+    pub(super) length: u64,
     /// Zeros lie between them.
-    records: Vec<Found>,
+    pub(super) records: Vec<Found>,
     /// The first byte that is neither zero nor part of a whole record.
-    damage: Option<u64>,
+    pub(super) damage: Option<u64>,
     /// Recorded only by `mounted-ends`. `ends` also runs in the simulation, where a wrong clock can give two writes the same time.
     #[serde(default)]
     pub(crate) modified: Option<SystemTime>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Found {
-    tag: u64,
-    start: u64,
+pub(super) struct Found {
+    pub(super) tag: u64,
+    pub(super) start: u64,
     end: u64,
 }
 
@@ -144,13 +173,13 @@ fn whole_record(bytes: &[u8]) -> Option<(u64, usize)> {
     (length > HEAD_BYTES && bytes.get(..length)? == record(tag, length)).then_some((tag, length))
 }
 
-type Step = Operation<Call, Reply>;
+pub(super) type Step = Operation<Call, Reply>;
 
-fn has_failed(step: &Step) -> bool {
+pub(super) fn has_failed(step: &Step) -> bool {
     matches!(step.outcome, Outcome::Fail { .. })
 }
 
-fn reply(step: &Step) -> Option<&Reply> {
+pub(super) fn reply(step: &Step) -> Option<&Reply> {
     match &step.outcome {
         Outcome::Ok { value } => Some(value),
         Outcome::Fail { .. } | Outcome::Info { .. } => None,
@@ -200,8 +229,13 @@ pub(crate) fn check(text: &str) -> Result<Verdict> {
                 }
             }
             (Call::Content { file, .. }, _) => verdict.doubt(format!("{file:?} was not read back")),
+            (Call::Pages(_) | Call::PagesContent { .. }, _) => {}
+        }
+        if let Some(way) = reply(step).and(step.call.way()) {
+            verdict.count(&format!("ways.{way:?}"), 1);
         }
     }
+    pages::check(&operations, &mut verdict);
     for (file, story) in &mut stories {
         let Some(last) = story.last else {
             verdict.doubt(format!("{file:?} was not read back"));
@@ -227,7 +261,12 @@ impl Story<'_> {
     fn appends(&self) -> BTreeMap<u64, &Step> {
         let tagged = self.steps.iter().filter_map(|step| match step.call {
             Call::Append { tag, .. } => Some((tag, *step)),
-            Call::Extend { .. } | Call::Length { .. } | Call::Snapshot { .. } | Call::Content { .. } => None,
+            Call::Extend { .. }
+            | Call::Length { .. }
+            | Call::Snapshot { .. }
+            | Call::Content { .. }
+            | Call::Pages(_)
+            | Call::PagesContent { .. } => None,
         });
         tagged.collect()
     }
@@ -254,7 +293,7 @@ impl Story<'_> {
             if let Call::Extend { length, .. } = step.call {
                 extensions.insert(length);
             }
-            is_padded |= matches!(step.call, Call::Append { way: Way::Padded, .. });
+            is_padded |= matches!(step.call, Call::Append { way: Way::Padded | Way::Command, .. });
         }
         let is_explained =
             |end: &u64| extensions.contains(end) || (is_padded && end.is_multiple_of(last.chunk_bytes));

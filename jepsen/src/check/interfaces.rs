@@ -37,6 +37,8 @@ pub(crate) enum Interface {
     FirstMount,
     SecondMount,
     S3,
+    /// Only stores and copies files.
+    Command,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,10 +61,12 @@ pub(crate) enum Action {
         #[serde(default)]
         way: Way,
     },
-    /// Copy a file with S3 to a name with this unique tag, and read the copy.
+    /// Copy a file with S3 or a command to a name with this unique tag, and read the copy.
     Copy {
         path: String,
         tag: u64,
+        #[serde(default)]
+        way: Way,
     },
     Delete {
         path: String,
@@ -96,6 +100,8 @@ pub(crate) enum Way {
     Mapped,
     /// With S3.
     Multipart,
+    /// With S3, in an upload whose last part is copied from an object.
+    CopiedPart,
 }
 
 type Op = Operation<Call, Reply>;
@@ -118,7 +124,11 @@ impl Span {
     }
     /// The time whose states an operation may show.
     fn shown_by(operation: &Op) -> Self {
-        let late_ns = if operation.call.interface == Interface::S3 { 0 } else { SECOND_NS };
+        let late_ns = if matches!(operation.call.interface, Interface::S3 | Interface::Command) {
+            0
+        } else {
+            SECOND_NS
+        };
         Self { from: operation.called_at_ns.saturating_sub(late_ns), ..Self::of(operation) }
     }
 }
@@ -254,6 +264,13 @@ pub(crate) fn check(text: &str) -> Result<Verdict> {
         let through = operations.iter().filter(|operation| operation.call.interface == interface);
         doubt_without(&mut verdict, &format!("call through {interface:?}"), through, healed_ns);
     }
+    for operation in operations.iter().filter(|operation| matches!(operation.outcome, Outcome::Ok { .. })) {
+        if let Call { interface, action: Action::Put { way, .. } | Action::Copy { way, .. } } =
+            &operation.call
+        {
+            verdict.count(&format!("ways.{interface:?}.{way:?}"), 1);
+        }
+    }
     judge(&operations, &mut verdict);
     Ok(verdict)
 }
@@ -318,7 +335,9 @@ mod tests {
                     Action::Put { path, tag: words[5].parse().unwrap(), is_empty: false, way: Way::Plain },
                     Reply::Done,
                 ),
-                "copy" => (Action::Copy { path, tag: 0 }, Reply::Tag(answer.trim().parse().ok())),
+                "copy" => {
+                    (Action::Copy { path, tag: 0, way: Way::Plain }, Reply::Tag(answer.trim().parse().ok()))
+                }
                 "delete" => (Action::Delete { path }, Reply::Done),
                 "touch" => (Action::Touch { path }, Reply::Done),
                 "take" => (Action::Take { job: path }, Reply::Done),

@@ -16,6 +16,7 @@ pub(crate) mod locks;
 pub(crate) mod namespace;
 pub(crate) mod namespace_model;
 mod namespace_search;
+pub(crate) mod pages;
 pub(crate) mod shadow;
 pub(crate) mod snapshot;
 pub(crate) mod tagged_files;

@@ -106,6 +106,11 @@ impl<T> Outcome<T> {
         }
     }
 
+    /// Judges a change through an interface whose errors don't say whether it has happened.
+    pub(crate) fn unless_unknown(result: anyhow::Result<T>) -> Self {
+        result.map_or_else(|error| Self::Info { reason: format!("{error:#}") }, |value| Self::Ok { value })
+    }
+
     /// Takes the SDK at its word: a change that has not [perhaps happened](fs::Error::may_have_happened) is a
     /// `Fail`, even after a timeout. So checkers also judge this promise.
     pub(crate) fn as_reported(result: fs::Result<T>) -> Self {

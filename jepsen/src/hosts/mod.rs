@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use anyhow::{Context, Result};
-use gfs_tests::{Disks, Hosts, Loopback, gfs_has_faults};
+use gfs_tests::{Disks, Hosts, Loopback, Need, Prerequisite, gfs_has_faults};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
@@ -95,7 +95,8 @@ impl Site {
         match needs {
             // `Workload::can_suffer` checks whether there are chunks, mounts, and holders of locks.
             Needs::Nothing | Needs::Chunks | Needs::Mounts => true,
-            Needs::Network | Needs::Holders => self.network.is_some(),
+            Needs::Network | Needs::Holders | Needs::MountHosts => self.network.is_some(),
+            Needs::Compiler => Need::Program("cc").obstacle().is_none(),
             Needs::Disks => Disks::obstacle().is_none(),
             // If the program `gfs` is missing, the start of the servers reports it.
             Needs::Inside => gfs_has_faults().unwrap_or(false),

@@ -14,12 +14,16 @@ use super::packet;
 const DEVICE_QUEUE_MAX: Duration = Duration::from_millis(100);
 /// Maximum number of bytes that wait for one host. Further packets are dropped, as in a real switch.
 const WAITING_BYTES_MAX: usize = 8 << 20;
+/// When a packet is due that its link holds back.
+const HELD: Duration = Duration::MAX;
 
 /// The fault of a link in one direction. The default is no fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LinkFault {
     /// All packets are dropped silently.
     pub(crate) cut: bool,
+    /// All packets wait until the faults are removed, and then arrive in order.
+    pub(crate) holds: bool,
     /// Delay of each packet.
     pub(crate) delay: Duration,
     /// Maximum extra delay of a packet. The delay is random, so packets overtake each other.
@@ -123,6 +127,10 @@ impl Switch {
         self.faults.clear();
         self.devices.clear();
         self.free_at.clear();
+        let release = |Reverse(packet): Reverse<Waiting>| {
+            Reverse(Waiting { due: if packet.due == HELD { Duration::ZERO } else { packet.due }, ..packet })
+        };
+        self.waiting = self.waiting.drain().map(release).collect();
     }
 
     /// Takes a packet that a host has sent.
@@ -138,6 +146,10 @@ impl Switch {
             return Fate::Keep;
         };
         if fault.cut || self.hits(fault.lost) {
+            return Fate::Keep;
+        }
+        if fault.holds {
+            self.wait(HELD, Duration::ZERO, to, packet);
             return Fate::Keep;
         }
         if self.hits(fault.corrupted) {
@@ -242,6 +254,17 @@ mod tests {
         assert_eq!(switch.take(1, 0, &mut [1], Duration::ZERO), Fate::Deliver(0));
         switch.clear();
         assert_eq!(switch.take(0, 1, &mut [1], Duration::ZERO), Fate::Deliver(1));
+    }
+
+    #[test]
+    fn held_packets_arrive_in_order_after_the_fault() {
+        let mut switch = Switch::new(7);
+        switch.set(0, 1, LinkFault { holds: true, ..LinkFault::default() });
+        (0..3).for_each(|number| assert_eq!(switch.take(0, 1, &mut [number], MS), Fate::Keep));
+        assert_eq!(switch.due(60_000 * MS), None);
+        switch.clear();
+        let arrived: Vec<_> = std::iter::from_fn(|| switch.due(MS)).map(|(_, packet)| packet[0]).collect();
+        assert_eq!(arrived, [0, 1, 2]);
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! Two mounts and an S3 gateway on the clients' host. All three show the same directory.
+//! Two mounts on hosts of their own, and an S3 gateway and commands on the clients' host. All show the same directory.
 //!
 //! May use: `check`, `history`, `hosts`.
 
+mod commands;
 pub(crate) mod holders;
 mod mount;
 mod s3;
@@ -23,6 +24,7 @@ use crate::history::outcome::Outcome;
 use crate::history::verdict::Verdict;
 use crate::hosts::{CLIENTS, Site};
 
+use commands::Commands;
 use mount::Threads;
 use s3::Gateway;
 
@@ -30,12 +32,18 @@ use s3::Gateway;
 pub(crate) const ROOT: &str = "/doors";
 /// How long a mount or a gateway may take to start, and to stop.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout of the calls of a mount: short enough that some outcomes stay unknown.
-const MOUNT_TIMEOUT: &str = "10s";
+/// The names of the mounts, and of their hosts.
+pub(crate) const MOUNTS: [&str; 2] = ["mount-1", "mount-2"];
+/// Timeout of the calls of a mount or a command: short enough that some outcomes stay unknown.
+const CALL_TIMEOUT: &str = "10s";
 /// Most files are small. Some are too large to be stored in one step.
 const SMALL_BYTES: u64 = 5000;
 const LARGE_BYTES: u64 = 1_200_000;
 const LARGE_ONE_IN: u64 = 101;
+/// The least size of a part of an upload, unless it is the last one.
+const PART_BYTES: usize = 5 << 20;
+/// Files whose tags have this bit are longer by [`PART_BYTES`].
+pub(crate) const TWO_PARTS: u64 = 1 << 48;
 
 /// Why nothing can be mounted here, if that is so.
 pub(crate) fn obstacle() -> Option<String> {
@@ -49,7 +57,11 @@ pub(crate) fn obstacle() -> Option<String> {
 pub(crate) fn content(tag: u64) -> Vec<u8> {
     let length =
         if tag.is_multiple_of(LARGE_ONE_IN) { LARGE_BYTES } else { 8 + tag.wrapping_mul(997) % SMALL_BYTES };
-    tag.to_le_bytes().into_iter().cycle().take(usize::try_from(length).unwrap_or_default()).collect()
+    let length =
+        usize::try_from(length).unwrap_or_default() + if tag & TWO_PARTS == 0 { 0 } else { PART_BYTES };
+    let mut bytes = tag.to_le_bytes().repeat(length.div_ceil(size_of::<u64>()));
+    bytes.truncate(length);
+    bytes
 }
 
 /// The tag of a file; `None` unless these bytes are its whole content.
@@ -62,30 +74,37 @@ pub(crate) struct Interfaces {
     first: PathBuf,
     second: PathBuf,
     pub(crate) mount_processes: [Pid; 2],
+    is_second_synced: bool,
+    pub(crate) commands: Commands,
     threads: Threads,
     gateway: Gateway,
 }
 
 impl Interfaces {
-    /// Makes [`ROOT`], and starts the mounts and the gateway for this many clients.
+    /// Makes [`ROOT`], and starts the mounts and the gateway for this many clients. With an odd seed, the second mount has `-o sync`.
     pub(crate) async fn start(
         cluster: &Cluster,
         site: &Site,
         clients: u64,
+        seed: u64,
         processes: &mut Processes,
     ) -> Result<Self> {
         cluster.connect().await?.create_dir(ROOT).parents().await?;
-        let beside_clients = |name| Placed { name, host: CLIENTS };
-        let first = processes.mount(cluster, site, beside_clients("mount-1"), ROOT).await?;
-        let second = processes.mount(cluster, site, beside_clients("mount-2"), ROOT).await?;
+        let [first, second] = MOUNTS.map(|name| Placed { name, host: name });
+        let is_second_synced = !seed.is_multiple_of(2);
+        let arguments: &[&str] = if is_second_synced { &["-o", "sync", ROOT] } else { &[ROOT] };
+        let first = processes.mount(cluster, site, first, &[ROOT]).await?;
+        let second = processes.mount(cluster, site, second, arguments).await?;
         let address = site.hosts().address(CLIENTS)?;
-        processes.start(cluster, site, beside_clients("gateway"), &["gateway", "--s3", &address], None)?;
+        let beside_clients = Placed { name: "gateway", host: CLIENTS };
+        processes.start(cluster, site, beside_clients, &["gateway", "--s3", &address], None)?;
         let key = cluster.run_gfs(&["--json", "key", "create"])?;
         ensure!(key.status.success(), "{}", String::from_utf8_lossy(&key.stderr));
         let gateway = Gateway::new(&address, &key.stdout)?;
         eventually("the gateway answers", TIMEOUT, async || gateway.check().await).await?;
-        let mount_processes = [processes.id_of("mount-1")?, processes.id_of("mount-2")?];
-        Ok(Self { first, second, mount_processes, threads: Threads::start(clients)?, gateway })
+        let mount_processes = [processes.id_of(MOUNTS[0])?, processes.id_of(MOUNTS[1])?];
+        let (commands, threads) = (Commands::of(cluster)?, Threads::start(clients)?);
+        Ok(Self { first, second, mount_processes, is_second_synced, commands, threads, gateway })
     }
 
     pub(crate) async fn perform(&self, interface: Interface, action: Action) -> Outcome<Reply> {
@@ -93,20 +112,26 @@ impl Interfaces {
             Interface::FirstMount => self.threads.perform(self.first.clone(), action).await,
             Interface::SecondMount => self.threads.perform(self.second.clone(), action).await,
             Interface::S3 => self.gateway.perform(&action).await,
+            Interface::Command => self.commands.perform(&action).await,
         }
     }
 
-    /// Makes a file longer through one of the mounts.
-    pub(crate) async fn lengthen(
+    /// Whether this is a mount with `-o sync`.
+    pub(crate) fn syncs_each_write(&self, mount: Interface) -> bool {
+        self.is_second_synced && mount == Interface::SecondMount
+    }
+
+    /// Changes a file through one of the mounts.
+    pub(crate) async fn change(
         &self,
         mount: Interface,
         name: String,
         call: ends::Call,
     ) -> Outcome<ends::Reply> {
         let path = if mount == Interface::FirstMount { &self.first } else { &self.second }.join(name);
-        let calls = move || match mount::lengthen(&path, &call) {
-            Ok(()) => Outcome::Ok { value: ends::Reply::Done },
-            Err(error) => Outcome::Info { reason: error.to_string() },
+        let calls = move || match mount::change(&path, &call) {
+            Ok(still_open) => (Outcome::Ok { value: ends::Reply::Done }, still_open),
+            Err(error) => (Outcome::Info { reason: error.to_string() }, None),
         };
         self.threads.run(calls).await
     }
@@ -159,18 +184,18 @@ impl Processes {
         Ok(Pid::from_child(&process.with_context(|| format!("{name} was not started"))?.child))
     }
 
-    /// Mounts a directory of the cluster, and returns the mount point.
+    /// Mounts the directory of the cluster with which the arguments end, and returns the mount point.
     pub(crate) async fn mount(
         &mut self,
         cluster: &Cluster,
         site: &Site,
         placed: Placed,
-        directory: &str,
+        arguments: &[&str],
     ) -> Result<PathBuf> {
         let name = placed.name;
         let point = cluster.directory().join(name);
         std::fs::create_dir(&point)?;
-        let arguments = ["mount", "--timeout", MOUNT_TIMEOUT, directory];
+        let arguments = [&["mount", "--timeout", CALL_TIMEOUT], arguments].concat();
         let log = self.start(cluster, site, placed, &arguments, Some(point.clone()))?;
         eventually("the cluster is mounted", TIMEOUT, async || {
             let said = std::fs::read_to_string(&log)?;

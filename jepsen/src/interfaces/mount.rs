@@ -3,7 +3,7 @@
 use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::mem::MaybeUninit;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -18,8 +18,9 @@ use rustix::fs::{FallocateFlags, FileType, RawDir, fallocate};
 use tokio::sync::oneshot;
 
 use super::{content, tag_of};
-use crate::check::ends::{self, Way};
+use crate::check::ends::{self, Call, Way};
 use crate::check::interfaces::{self, Action, JOBS, TAKEN, TEMPORARY};
+use crate::check::pages::{self, Change};
 use crate::check::tagged_files::Reply;
 use crate::history::outcome::{Outcome, Refusal};
 
@@ -58,16 +59,21 @@ impl Threads {
     }
 
     pub(super) async fn perform(&self, point: PathBuf, action: Action) -> Outcome<Reply> {
-        self.run(move || outcome(perform(&point, &action))).await
+        self.run(move || (outcome(perform(&point, &action)), None)).await
     }
 
+    /// A file that the calls return is closed after their outcome is reported.
     pub(super) async fn run<T: Send + 'static>(
         &self,
-        calls: impl FnOnce() -> Outcome<T> + Send + 'static,
+        calls: impl FnOnce() -> (Outcome<T>, Option<File>) + Send + 'static,
     ) -> Outcome<T> {
         let (answer, answered) = oneshot::channel();
+        let job = move || {
+            let (outcome, _still_open) = calls();
+            answer.send(outcome).ok();
+        };
         // If the job is dropped, so is its `answer`.
-        self.0.try_send(Box::new(move || drop(answer.send(calls())))).ok();
+        self.0.try_send(Box::new(job)).ok();
         answered.await.unwrap_or_else(|_| Outcome::Info { reason: "no thread has made the call".into() })
     }
 }
@@ -91,7 +97,9 @@ fn perform(point: &Path, action: &Action) -> io::Result<Reply> {
             let temporary = point.join(format!("{path}{TEMPORARY}{tag}"));
             let mut file = File::create_new(&temporary)?;
             if *way == interfaces::Way::Mapped {
-                write_mapped(&file, &content(*tag))?;
+                let content = content(*tag);
+                file.set_len(content.len() as u64)?;
+                write_mapped(&file, 0, &content)?;
             } else if !is_empty {
                 file.write_all(&content(*tag))?;
             }
@@ -113,12 +121,12 @@ fn perform(point: &Path, action: &Action) -> io::Result<Reply> {
 }
 
 /// Python maps the file, because Rust needs unsafe code for that.
-fn write_mapped(file: &File, content: &[u8]) -> io::Result<()> {
-    const SCRIPT: &str = "import mmap, sys; m = mmap.mmap(1, 0); m[:] = sys.stdin.buffer.read(); m.flush()";
-    file.set_len(content.len() as u64)?;
+fn write_mapped(file: &File, offset: u64, content: &[u8]) -> io::Result<()> {
+    const SCRIPT: &str = "import mmap, sys; new = sys.stdin.buffer.read(); at = int(sys.argv[1]); \
+        m = mmap.mmap(1, at + len(new)); m[at:] = new; m.flush()";
     let mut python = Command::new("python3");
     python
-        .args(["-I", "-S", "-c", SCRIPT])
+        .args(["-I", "-S", "-c", SCRIPT, &offset.to_string()])
         .stdin(Stdio::piped())
         .stdout(file.try_clone()?)
         .stderr(Stdio::piped());
@@ -135,27 +143,44 @@ fn write_mapped(file: &File, content: &[u8]) -> io::Result<()> {
     sent
 }
 
-/// Appends to a file, or allocates space for it.
-pub(super) fn lengthen(path: &Path, call: &ends::Call) -> io::Result<()> {
-    let (ends::Call::Append { way, .. } | ends::Call::Extend { way, .. }) = *call else { return Ok(()) };
+/// Makes a call of the workload `mounted-ends`. Returns the file if it is still open, so that its `close` can't make up for a
+/// sync that has done nothing.
+pub(super) fn change(path: &Path, call: &Call) -> io::Result<Option<File>> {
+    let way = call.way().ok_or(ErrorKind::Unsupported)?;
     let flags = match way {
         Way::SyncFlag => OFlag::O_SYNC,
         Way::DataSyncFlag => OFlag::O_DSYNC,
-        Way::Sdk | Way::Padded | Way::Close | Way::Fsync | Way::Fdatasync => OFlag::empty(),
+        Way::Direct => OFlag::O_DIRECT,
+        Way::Close | Way::Fsync | Way::Fdatasync | Way::SyncMount | Way::Mapped => OFlag::empty(),
+        Way::Sdk | Way::Padded | Way::Command => return Err(ErrorKind::Unsupported.into()),
     };
-    let mut file = File::options().append(true).custom_flags(flags.bits()).open(path)?;
-    if let ends::Call::Append { tag, length, .. } = *call {
-        file.write_all(&ends::record(tag, length))?;
-    } else if let ends::Call::Extend { length, .. } = *call {
-        fallocate(&file, FallocateFlags::empty(), 0, length)?;
+    let appends = !matches!(call, Call::Pages(_));
+    let mut options = File::options();
+    options.read(way == Way::Mapped).write(true).append(appends).custom_flags(flags.bits());
+    let mut file = options.open(path)?;
+    match *call {
+        Call::Append { tag, length, .. } => file.write_all(&ends::record(tag, length))?,
+        Call::Extend { length, .. } => fallocate(&file, FallocateFlags::empty(), 0, length)?,
+        Call::Pages(pages::Call { change, .. }) => match change {
+            Change::Write(written) if way == Way::Mapped => {
+                file.set_len(pages::FILE_BYTES)?;
+                write_mapped(&file, written.offset, &written.bytes())?;
+            }
+            Change::Write(written) => file.write_all_at(&written.bytes(), written.offset)?,
+            Change::Truncate => file.set_len(pages::FILE_BYTES)?,
+            Change::Allocate => fallocate(&file, FallocateFlags::empty(), 0, pages::FILE_BYTES)?,
+        },
+        Call::Length { .. } | Call::Snapshot { .. } | Call::Content { .. } | Call::PagesContent { .. } => {}
     }
-    match way {
-        Way::Fsync => file.sync_all(),
-        Way::Fdatasync => file.sync_data(),
+    if way == Way::Close {
         // Dropping the file would hide the error.
-        Way::Close => Ok(nix::unistd::close(file)?),
-        Way::Sdk | Way::Padded | Way::SyncFlag | Way::DataSyncFlag => Ok(()),
+        return Ok(nix::unistd::close(file).map(|()| None)?);
+    } else if way == Way::Fdatasync {
+        file.sync_data()?;
+    } else if matches!(way, Way::Fsync | Way::Direct) {
+        file.sync_all()?;
     }
+    Ok(Some(file))
 }
 
 /// The names of the files in a directory.

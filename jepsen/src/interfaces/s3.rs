@@ -1,11 +1,13 @@
 //! Operations through the S3 gateway. No request is repeated, so that each answer of the gateway is judged.
 
+use std::fmt::Write;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use futures::future::try_join_all;
 use gfs_tests::s3::{Authentication, Client, Request};
 
-use super::{ROOT, content, tag_of};
+use super::{PART_BYTES, ROOT, content, tag_of};
 use crate::check::interfaces::{Action, Way};
 use crate::check::tagged_files::Reply;
 use crate::history::outcome::{Outcome, Refusal};
@@ -23,6 +25,12 @@ impl std::fmt::Display for NotFound {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "404 {}", self.0)
     }
+}
+
+/// A part of an upload: its bytes, or the object that it is copied from.
+enum Part<'a> {
+    Sent(&'a [u8]),
+    Copied(&'a str),
 }
 
 /// A gateway, and a key for it.
@@ -58,17 +66,22 @@ impl Gateway {
             Action::Put { path, tag, is_empty, way } => {
                 let body = if *is_empty { Vec::new() } else { content(*tag) };
                 match way {
-                    Way::Multipart => self.upload_in_one_part(path, &body).await?,
+                    Way::Multipart => self.upload(path, &body, None).await?,
+                    Way::CopiedPart => self.upload(path, &body, Some(&format!("parts/{tag}"))).await?,
                     Way::Plain | Way::FixedTime | Way::Mapped => {
                         drop(self.send(request("PUT", path).body(&body)).await?)
                     }
                 }
                 Ok(Reply::Done)
             }
-            Action::Copy { path, tag } => {
+            Action::Copy { path, tag, way } => {
                 let copy = format!("copies/{tag}");
-                self.send(request("PUT", &copy).header("x-amz-copy-source", &format!("{ROOT}/{path}")))
-                    .await?;
+                if *way == Way::CopiedPart {
+                    self.upload_parts(&copy, &[Part::Copied(path)]).await?;
+                } else {
+                    self.send(request("PUT", &copy).header("x-amz-copy-source", &format!("{ROOT}/{path}")))
+                        .await?;
+                }
                 Ok(Reply::Tag(tag_of(&self.send(request("GET", &copy)).await?)))
             }
             Action::Delete { path } => self.send(request("DELETE", path)).await.map(|_| Reply::Done),
@@ -78,14 +91,35 @@ impl Gateway {
         }
     }
 
-    async fn upload_in_one_part(&self, path: &str, body: &[u8]) -> Result<()> {
+    /// Uploads a body in as many parts as it has room for. With `source`, the last part is first stored there, and then copied.
+    async fn upload(&self, path: &str, body: &[u8], source: Option<&str>) -> Result<()> {
+        let mut parts: Vec<_> = body.chunks(PART_BYTES).map(Part::Sent).collect();
+        if let (Some(source), Some(last), Some(bytes)) =
+            (source, parts.last_mut(), body.chunks(PART_BYTES).next_back())
+        {
+            self.send(request("PUT", source).body(bytes)).await?;
+            *last = Part::Copied(source);
+        }
+        self.upload_parts(path, &parts).await
+    }
+
+    /// Sends all parts at once.
+    async fn upload_parts(&self, path: &str, parts: &[Part<'_>]) -> Result<()> {
         let begun = String::from_utf8(self.send(request("POST", path).query("uploads", "")).await?)?;
         let upload = elements(&begun, "<UploadId>").next().context("the upload has no id")?;
         let of_upload = |method| request(method, path).query("uploadId", upload);
-        self.send(of_upload("PUT").query("partNumber", "1").body(body)).await?;
-        let parts =
-            b"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber></Part></CompleteMultipartUpload>";
-        let completed = String::from_utf8(self.send(of_upload("POST").body(parts)).await?)?;
+        let (mut listed, mut sent) = (String::new(), Vec::new());
+        for (number, part) in (1_u32..).zip(parts) {
+            let put = of_upload("PUT").query("partNumber", &number.to_string());
+            sent.push(self.send(match part {
+                Part::Sent(bytes) => put.body(bytes),
+                Part::Copied(source) => put.header("x-amz-copy-source", &format!("{ROOT}/{source}")),
+            }));
+            write!(listed, "<Part><PartNumber>{number}</PartNumber></Part>")?;
+        }
+        try_join_all(sent).await?;
+        let parts = format!("<CompleteMultipartUpload>{listed}</CompleteMultipartUpload>");
+        let completed = String::from_utf8(self.send(of_upload("POST").body(parts.as_bytes())).await?)?;
         // The gateway may answer 200 before it completes the upload, so a failure shows only in the body.
         if completed.contains("<Error>") { bail!("{completed}") } else { Ok(()) }
     }

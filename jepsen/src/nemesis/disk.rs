@@ -1,5 +1,7 @@
 //! Disks that lose power, are full, dead or slow.
 
+use std::path::PathBuf;
+
 use anyhow::{Context, Result};
 use gfs_tests::{Cluster, Role};
 use rand::Rng;
@@ -13,6 +15,8 @@ const AWAY_MS: std::ops::Range<u64> = 100..5000;
 const SLOW_MS: std::ops::Range<u64> = 500..8000;
 /// How long each sync of a slow disk takes.
 const SYNC_MS: std::ops::Range<u64> = 100..1000;
+/// How long a sync stalls: longer than some timeouts of clients, but far shorter than the 10 s that count as a hang.
+const STALL_MS: std::ops::Range<u64> = 1000..4000;
 /// Fail points before the syncs of a server's disk.
 const SYNCS: [&str; 5] = [
     "raft::log::before_sync",
@@ -21,6 +25,15 @@ const SYNCS: [&str; 5] = [
     "store::names::before_sync",
     "store::table::before_sync",
 ];
+
+/// A file that makes a disk slow. It is removed when this value is dropped, also at the end of the run.
+struct SlowDiskFlag(PathBuf);
+
+impl Drop for SlowDiskFlag {
+    fn drop(&mut self) {
+        std::fs::remove_file(&self.0).ok();
+    }
+}
 
 impl Nemesis<'_> {
     /// Cuts the power of all servers at once.
@@ -84,6 +97,24 @@ impl Nemesis<'_> {
         self.wait(SLOW_MS).await;
         self.recorder.nemesis(&format!("syncs of {name} are fast"))?;
         self.inside.as_ref().context(super::NO_INSIDE)?.arm(&name, "")
+    }
+
+    /// The syncs of one server, or of all servers of a role, are slow or stall. Ordinary programs can suffer this.
+    pub(super) async fn slow_syncs(&mut self) -> Result<()> {
+        let role = if self.dice.random() { Role::Master } else { Role::Chunkserver };
+        let names =
+            if self.dice.random() { vec![self.any(role)?] } else { self.cluster.names_in_all_groups(role) };
+        let (what, extension, time) =
+            if self.dice.random() { ("are slow", "", SLOW_MS) } else { ("stall", "stalled", STALL_MS) };
+        self.recorder.nemesis(&format!("syncs of {} {what}", names.join(", ")))?;
+        let paths = names.iter().filter_map(|name| self.cluster.slow_disk_flag(name));
+        let flags: Vec<_> = paths.map(|path| SlowDiskFlag(path.with_extension(extension))).collect();
+        for flag in &flags {
+            std::fs::write(&flag.0, "")?;
+            self.struck();
+        }
+        self.wait(time).await;
+        self.recorder.nemesis("syncs are fast")
     }
 
     /// Ends slow syncs.

@@ -62,7 +62,7 @@ impl Nemesis<'_> {
         self.cluster.wait_until_up().await
     }
 
-    fn flip_bit(&mut self, path: &Path, within: Range<usize>) -> Result<()> {
+    pub(super) fn flip_bit(&mut self, path: &Path, within: Range<usize>) -> Result<()> {
         let mut bytes = fs::read(path)?;
         let within = within.start..within.end.min(bytes.len());
         if !within.is_empty() {

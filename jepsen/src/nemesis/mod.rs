@@ -11,6 +11,7 @@ mod directory;
 mod disk;
 mod fault_counts;
 mod holder;
+mod master_log;
 mod member;
 mod metadata_rot;
 mod net;
@@ -114,6 +115,8 @@ pub const FAULTS: &[Fault] = &[
     chunk_fault("bit-rot", |nemesis| nemesis.rot().boxed_local()),
     chunk_fault("log-damage", |nemesis| nemesis.damage_log().boxed_local()),
     fault("table-damage", |nemesis| nemesis.damage_table().boxed_local()),
+    fault("master-log-damage", |nemesis| nemesis.damage_master_log().boxed_local()),
+    needing("sync-slow", Needs::Compiler, |nemesis| nemesis.slow_syncs().boxed_local()),
     inside_fault("disk-slow", |nemesis| nemesis.slow_disk().boxed_local()),
     fault("disk-lost", |nemesis| nemesis.lose_directory().boxed_local()),
     fault("disk-swapped", |nemesis| nemesis.swap_directories().boxed_local()),
@@ -150,6 +153,7 @@ pub const FAULTS: &[Fault] = &[
     inside_fault("disk-overload", |nemesis| nemesis.overload_disks().boxed_local()),
     network_fault("slow", |nemesis| nemesis.slow().boxed_local()),
     needing("mount-pause", Needs::Mounts, |nemesis| nemesis.pause_mount().boxed_local()),
+    needing("mount-hold", Needs::MountHosts, |nemesis| nemesis.hold_mount().boxed_local()),
     holder_fault("holder-cut-10s", |nemesis| nemesis.cut_holder(holder::SHORT_SILENCE).boxed_local()),
     holder_fault("holder-cut-60s", |nemesis| nemesis.cut_holder(holder::LONG_SILENCE).boxed_local()),
     holder_fault("holder-freeze-60s", |nemesis| nemesis.freeze_holder(holder::LONG_SILENCE).boxed_local()),
@@ -192,7 +196,7 @@ pub(crate) struct Nemesis<'a> {
     pub(crate) findings: Vec<String>,
     /// Damage done to chunk files.
     pub(crate) corruptions: Vec<Corruption>,
-    /// A server that refuses to start, because a fault has emptied or copied its data directory.
+    /// A server that refuses to start, because a fault has emptied, copied or damaged its data directory.
     pub(crate) unusable: Option<String>,
 }
 

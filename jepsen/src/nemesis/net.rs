@@ -11,6 +11,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::Nemesis;
 use crate::hosts::{CLIENTS, LinkFault};
+use crate::interfaces::MOUNTS;
 
 /// How long a network fault lasts: sometimes shorter and sometimes longer than an election, the validation of
 /// a replica, and the fence of a server.
@@ -19,6 +20,8 @@ const BAD_MS: std::ops::Range<u64> = 300..8000;
 const FLAP_MS: std::ops::Range<u64> = 100..2000;
 /// How long the fault `flap` cuts a host off and reconnects it again and again.
 const FLAPPING: Duration = Duration::from_secs(6);
+/// How long the messages of a mount are held back: shorter and longer than its timeout, and than twice that.
+const HOLD_MS: std::ops::Range<u64> = 4000..26_000;
 
 /// Links, each in one direction: from, to.
 type Links = Vec<(String, String)>;
@@ -26,6 +29,7 @@ type Links = Vec<(String, String)>;
 const CUT: LinkFault = LinkFault { cut: true, ..NO_FAULT };
 const NO_FAULT: LinkFault = LinkFault {
     cut: false,
+    holds: false,
     delay: Duration::ZERO,
     jitter: Duration::ZERO,
     lost: 0,
@@ -83,6 +87,9 @@ impl Nemesis<'_> {
     fn client_hosts(&self) -> Vec<String> {
         match &self.holders {
             Some(holders) => holders.hosts.iter().map(|host| host.name.to_owned()).collect(),
+            None if self.interfaces.is_some() => {
+                [CLIENTS].into_iter().chain(MOUNTS).map(str::to_owned).collect()
+            }
             None => vec![CLIENTS.to_owned()],
         }
     }
@@ -177,6 +184,20 @@ impl Nemesis<'_> {
         };
         let links = between(&self.client_hosts(), &servers);
         self.disturb(&format!("cut of the clients from {}", servers.join(", ")), links, CUT).await
+    }
+
+    /// Holds back what one mount sends to the chunkservers while the other clients go on, and then delivers it.
+    pub(super) async fn hold_mount(&mut self) -> Result<()> {
+        let (network, mount) = (self.network()?, MOUNTS[self.dice.random_range(0..MOUNTS.len())]);
+        self.recorder.nemesis(&format!("what {mount} sends to the chunkservers is held back"))?;
+        for server in self.chunkservers() {
+            network.set(mount, &server, LinkFault { holds: true, ..NO_FAULT })?;
+        }
+        self.wait(HOLD_MS).await;
+        network.clear();
+        // The late delivery is the effect, so a short run waits for it.
+        self.struck();
+        self.recorder.nemesis(&format!("what {mount} has sent arrives"))
     }
 
     /// Cuts links between chunkservers. Masters and clients still reach every chunkserver.

@@ -134,7 +134,7 @@ pub fn missing_prerequisites(
         list.is_empty() || list.iter().flat_map(|mix| mix.split('+')).any(|asked| asked == name)
     };
     let mut missing = Vec::new();
-    for needs in [Needs::Network, Needs::Disks, Needs::Holders] {
+    for needs in [Needs::Network, Needs::Disks, Needs::Compiler, Needs::Holders, Needs::MountHosts] {
         let faults = FAULTS.iter().filter(|fault| fault.needs == needs && is_in(mixes, fault.name));
         let names: Vec<_> = faults.map(|fault| fault.name).collect();
         if !names.is_empty() && !has(needs) {

@@ -268,6 +268,9 @@ pub async fn run_at_least(plan: &Plan, site: &Site, events_min: u64) -> Result<(
     if let Some(chunkservers) = scale_of_seed(plan.seed) {
         cluster.set_variables(&[("GFS_SCALE", &chunkservers.to_string())]);
     }
+    if faults.iter().any(|fault| fault.needs == Needs::Compiler) {
+        cluster.allow_slow_disks()?;
+    }
     let mut cluster = cluster.start_prepared().await?;
     // The verdict lists the errors of servers, so the cluster doesn't check for them when it is dropped.
     cluster.judge_elsewhere();
@@ -282,9 +285,9 @@ pub async fn run_at_least(plan: &Plan, site: &Site, events_min: u64) -> Result<(
     // Declared after the cluster, so that the mounts end first.
     let mut interface_processes = interfaces::Processes::default();
     let interfaces = match workload.uses_interfaces {
-        true => {
-            Some(Arc::new(Interfaces::start(&cluster, site, plan.clients, &mut interface_processes).await?))
-        }
+        true => Some(Arc::new(
+            Interfaces::start(&cluster, site, plan.clients, plan.seed, &mut interface_processes).await?,
+        )),
         false => None,
     };
     let holders = match workload.takes_locks {

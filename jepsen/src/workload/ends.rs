@@ -13,12 +13,13 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use super::{AGAIN, LAST_TIMEOUT, Minimum, Scene, TAGS_PER_CLIENT, TIMEOUT, Workload, with_retries};
+use super::interfaces::check_can_map;
+use super::{AGAIN, LAST_TIMEOUT, Minimum, Scene, TAGS_PER_CLIENT, TIMEOUT, Workload, pages, with_retries};
 use crate::check::ends::{Call, Content, FileId, HEAD_BYTES, NAMES, Reply, Way, check, record};
+use crate::check::pages::{CHUNK_BYTES as SMALL_CHUNK_BYTES, Call as PagesCall, FILE_BYTES};
 use crate::history::outcome::Outcome;
-use crate::interfaces;
+use crate::interfaces::{self, Interfaces};
 
-const SMALL_CHUNK_BYTES: u64 = 256 << 10;
 /// The default of the product.
 const LARGE_CHUNK_BYTES: u64 = 64 << 20;
 /// Operations in a round, of all clients. Files with large chunks take long to read, so there are fewer of them.
@@ -32,7 +33,8 @@ const JUMPS_BYTES_MAX: u64 = 2 << 20;
 const SMALL_BYTES: std::ops::Range<usize> = HEAD_BYTES + 1..2000;
 const LARGE_BYTES: std::ops::Range<usize> = 10_000..60_000;
 const RACING_BYTES: std::ops::Range<u64> = 1..6000;
-const MOUNT_WAYS: [Way; 5] = [Way::Close, Way::Fsync, Way::Fdatasync, Way::SyncFlag, Way::DataSyncFlag];
+const MOUNT_WAYS: [Way; 6] =
+    [Way::Close, Way::Fsync, Way::Fdatasync, Way::SyncFlag, Way::DataSyncFlag, Way::Direct];
 
 pub(super) const WORKLOAD: Workload = Workload {
     name: "ends",
@@ -48,7 +50,7 @@ pub(super) const WORKLOAD: Workload = Workload {
 pub(super) const LARGE: Workload =
     Workload { name: "large-ends", tune: |shape| shape.chunk_bytes = LARGE_CHUNK_BYTES, ..WORKLOAD };
 
-/// Two of three clients use mounts.
+/// Two of three clients use mounts, and the others also use commands. All of them also overwrite [`pages`].
 pub(super) const MOUNTED: Workload = Workload { name: "mounted-ends", uses_interfaces: true, ..WORKLOAD };
 
 /// The path of an entry of the workload.
@@ -62,7 +64,17 @@ fn name_of(file: FileId) -> String {
 }
 
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
-    make_templates(&scene.connect(LAST_TIMEOUT).await?, &path(&scene, ""), BALLAST_ENTRIES).await
+    let client = scene.connect(LAST_TIMEOUT).await?;
+    make_templates(&client, &path(&scene, ""), BALLAST_ENTRIES).await?;
+    if scene.interfaces.is_some() {
+        check_can_map()?;
+        for number in 0..pages::FILES_PER_ROUND {
+            for template in ["even", "odd"] {
+                client.create(path(&scene, &pages::name_of(template, number))).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Makes the directories `even` and `odd`, of which each round is a copy. Only `odd` has the ballast.
@@ -104,6 +116,8 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
         tag: number * TAGS_PER_CLIENT,
         chunk_bytes,
         is_mount: mount.is_some(),
+        has_synced_mount: mount.is_some_and(|(all, mount)| all.syncs_each_write(mount)),
+        has_interfaces: scene.interfaces.is_some(),
         seen: BTreeMap::new(),
         fresh: None,
     };
@@ -125,11 +139,14 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
         let file = FileId { round, name: chooser.fresh.map_or(name, |fresh| fresh.name) };
         let call = match tick % between_snapshots == between_snapshots / 2 {
             true => Call::Snapshot { round, tag: tick },
-            false => chooser.next_call(file),
+            false => chooser.next_call(file, pages::Turn::at(tick, operations)?),
         };
-        let perform = match (&call, mount) {
-            (Call::Append { .. } | Call::Extend { .. }, Some((all, mount))) => {
-                all.lengthen(mount, name_of(file), call.clone()).boxed()
+        let name =
+            if let Call::Pages(call) = &call { pages::name_of(round, call.file.name) } else { name_of(file) };
+        let perform = match (call.way(), mount, &scene.interfaces) {
+            (Some(_), Some((all, mount)), _) => all.change(mount, name, call.clone()).boxed(),
+            (Some(Way::Command), _, Some(all)) => {
+                through_command(all, path(&scene, &name), &call).map(Outcome::unless_unknown).boxed()
             }
             _ => through_sdk(&scene, &client, &files[file.name], &call).boxed(),
         };
@@ -150,6 +167,8 @@ struct Chooser {
     tag: u64,
     chunk_bytes: u64,
     is_mount: bool,
+    has_synced_mount: bool,
+    has_interfaces: bool,
     /// The lengths that this client has seen last.
     seen: BTreeMap<FileId, u64>,
     /// The file whose length the last call has returned.
@@ -157,8 +176,9 @@ struct Chooser {
 }
 
 impl Chooser {
-    fn next_call(&mut self, file: FileId) -> Call {
+    fn next_call(&mut self, file: FileId, turn: pages::Turn) -> Call {
         let way = MOUNT_WAYS.choose(&mut self.dice).copied().filter(|_| self.is_mount).unwrap_or(Way::Sdk);
+        let way = if self.has_synced_mount && self.dice.random() { Way::SyncMount } else { way };
         let seen = self.seen.get(&file).copied().unwrap_or(0);
         let border = (seen + 1).next_multiple_of(self.chunk_bytes).min(JUMPS_BYTES_MAX.max(self.chunk_bytes));
         let lengths = if self.dice.random_bool(0.15) { LARGE_BYTES } else { SMALL_BYTES };
@@ -168,15 +188,32 @@ impl Chooser {
             // The next appends of others race with this call for the same bytes.
             return Call::Extend { file, length: seen + self.dice.random_range(RACING_BYTES), way };
         }
+        if self.has_interfaces
+            && let Some(call) = turn.choose(&mut self.dice, self.tag, way)
+        {
+            return Call::Pages(call);
+        }
         match self.dice.random_range(0..100) {
             0..3 => Call::Extend { file, length: border - length as u64, way },
             // Others have often passed this length by now.
             3..13 => Call::Extend { file, length: seen + length as u64, way },
             13..28 => Call::Length { file },
             28..45 if !self.is_mount => Call::Append { file, tag: self.tag, length, way: Way::Padded },
+            45..55 if !self.is_mount && self.has_interfaces => {
+                Call::Append { file, tag: self.tag, length, way: Way::Command }
+            }
             _ => Call::Append { file, tag: self.tag, length, way },
         }
     }
+}
+
+/// Appends a record, or sets the length of a file of pages.
+async fn through_command(all: &Interfaces, path: String, call: &Call) -> Result<Reply> {
+    if let Call::Append { tag, length, .. } = *call {
+        let offset = all.commands.run(&["append", &path], &record(tag, length)).await?;
+        return Ok(Reply::At(String::from_utf8(offset)?.trim().parse()?));
+    }
+    all.commands.run(&["truncate", "--size", &FILE_BYTES.to_string(), &path], &[]).await.map(|_| Reply::Done)
 }
 
 async fn through_sdk(scene: &Scene, client: &Gfs, file: &File, call: &Call) -> Outcome<Reply> {
@@ -190,7 +227,13 @@ async fn through_sdk(scene: &Scene, client: &Gfs, file: &File, call: &Call) -> O
             let (source, target) = (round.to_string(), format!("{round}-{tag}"));
             client.copy(path(scene, &source), path(scene, &target)).await.map(|()| Reply::Done)
         }
-        Call::Length { .. } | Call::Content { .. } => file.len().await.map(Reply::Length),
+        Call::Pages(PagesCall { file, change, .. }) => {
+            let path = path(scene, &pages::name_of(file.round, file.name));
+            pages::through_sdk(client, path, change).await.map(|()| Reply::Done)
+        }
+        Call::Length { .. } | Call::Content { .. } | Call::PagesContent { .. } => {
+            file.len().await.map(Reply::Length)
+        }
     })
 }
 
@@ -218,6 +261,14 @@ async fn finish(scene: Arc<Scene>) -> Result<()> {
             let value = Reply::Content(content);
             let call = Call::Content { file: FileId { round, name }, snapshot };
             process.perform(call, async { Outcome::Ok { value } }).await?;
+        }
+        for name in (0..pages::FILES_PER_ROUND).filter(|_| scene.interfaces.is_some() && snapshot.is_none()) {
+            let path = path(&scene, &pages::name_of(round, name));
+            let bytes = with_retries(async || client.read(&path).await).await.context(path.clone())?;
+            let value = Reply::Content(Content::scan(&bytes, SMALL_CHUNK_BYTES));
+            process
+                .perform(Call::PagesContent { file: FileId { round, name } }, async { Outcome::Ok { value } })
+                .await?;
         }
     }
     Ok(())

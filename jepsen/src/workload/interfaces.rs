@@ -1,5 +1,5 @@
 //! Programs on two mounts and S3 clients list and read one directory while they copy, replace and delete its files. The
-//! programs also compete for jobs, which they take by renaming them.
+//! programs also compete for jobs, which they take by renaming them. S3 clients leave some replacements and copies to commands.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::check::interfaces::{Action, Call, Interface, JOBS, SHELF, TAKEN, Way,
 use crate::check::tagged_files::Reply;
 use crate::history::outcome::Outcome;
 use crate::history::recorder::Process;
-use crate::interfaces::ROOT;
+use crate::interfaces::{ROOT, TWO_PARTS};
 
 const INTERFACES: [Interface; 3] = [Interface::FirstMount, Interface::SecondMount, Interface::S3];
 /// The shelf has this many places. Each has a file that always exists, and the first ones have names that come and go.
@@ -32,6 +32,8 @@ const RUN_PLACES: u64 = 6;
 const RUN_OF_COPIED: u64 = 8;
 /// Makes names so long that the kernel takes fewer than a mount has fetched.
 const PADDING: &str = "with-a-name-as-long-as-that-of-a-mail-or-a-photo";
+/// The share of an S3 client's plain replacements and copies that commands make.
+const COMMAND_SHARE: f64 = 0.25;
 /// How many of the listed jobs a program tries to take.
 const TAKEN_MAX: usize = 3;
 /// How often an operation is tried after the faults.
@@ -68,10 +70,12 @@ async fn perform(
     Ok(outcome)
 }
 
+pub(super) fn check_can_map() -> Result<()> {
+    Need::Program("python3").obstacle().map_or(Ok(()), |why| bail!("writing with mmap {why}"))
+}
+
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
-    if let Some(why) = Need::Program("python3").obstacle() {
-        bail!("writing with mmap {why}");
-    }
+    check_can_map()?;
     let fs = scene.connect(LAST_TIMEOUT).await?;
     for directory in [SHELF, JOBS, TAKEN] {
         fs.create_dir(format!("{ROOT}/{directory}")).await?;
@@ -96,6 +100,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
             continue;
         };
         let looks_for_jobs = matches!(&action, Action::List { directory } if directory == JOBS);
+        let interface = chooser.interface_for(&action);
         if let Outcome::Ok { value: Reply::Names(names) } =
             perform(&scene, &mut process, interface, action).await?
             && looks_for_jobs
@@ -129,7 +134,8 @@ impl Chooser {
             30..50 => Action::Read { path: replaced },
             50..55 => Action::Read { path: lasting(place) },
             55..62 if is_mount => Action::Touch { path: replaced },
-            55..57 => self.put(replaced, Way::Multipart),
+            55..59 => self.put(replaced, Way::Multipart),
+            59..62 => self.put(replaced, Way::CopiedPart),
             62..72 => self.put(format!("{JOBS}/{}", self.tag), Way::Plain),
             72..84 if is_mount => Action::List { directory: JOBS.into() },
             84 if is_mount => self.put(replaced, Way::Mapped),
@@ -142,15 +148,28 @@ impl Chooser {
         vec![action]
     }
 
+    fn interface_for(&mut self, action: &Action) -> Interface {
+        let has_command = matches!(
+            action,
+            Action::Put { is_empty: false, way: Way::Plain, .. } | Action::Copy { way: Way::Plain, .. }
+        );
+        let is_command =
+            self.interface == Interface::S3 && has_command && self.dice.random_bool(COMMAND_SHARE);
+        if is_command { Interface::Command } else { self.interface }
+    }
+
     fn copy(&mut self, path: String) -> Action {
         self.tag += 1;
-        Action::Copy { path, tag: self.tag }
+        let way = if self.dice.random_bool(0.25) { Way::CopiedPart } else { Way::Plain };
+        Action::Copy { path, tag: self.tag, way }
     }
 
     fn put(&mut self, path: String, way: Way) -> Action {
         self.tag += 1;
+        let has_two_parts = matches!(way, Way::Multipart | Way::CopiedPart) && self.dice.random();
+        let tag = if has_two_parts { self.tag | TWO_PARTS } else { self.tag };
         // The other files are never read, and empty ones come and go faster.
-        Action::Put { is_empty: !path.contains(LASTING), path, tag: self.tag, way }
+        Action::Put { is_empty: !path.contains(LASTING), path, tag, way }
     }
 
     /// Makes the client's own names from this place on, or deletes them if they exist.

@@ -15,6 +15,7 @@ mod lengths;
 mod locks;
 pub(crate) mod mixed;
 mod namespace;
+mod pages;
 mod raw_client;
 mod retry;
 mod shadow;
@@ -113,8 +114,8 @@ impl Workload {
         match needs {
             Needs::Chunks => self.writes_chunks,
             Needs::Holders => self.takes_locks && mounts::obstacle().is_none(),
-            Needs::Mounts => self.uses_interfaces,
-            Needs::Nothing | Needs::Network | Needs::Disks | Needs::Inside => true,
+            Needs::Mounts | Needs::MountHosts => self.uses_interfaces,
+            Needs::Nothing | Needs::Network | Needs::Disks | Needs::Inside | Needs::Compiler => true,
         }
     }
 

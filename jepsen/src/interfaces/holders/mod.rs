@@ -74,7 +74,8 @@ impl Holders {
         cluster.connect().await?.create_dir(ROOT).parents().await?;
         let mut hosts = vec![Host { name: CLIENTS, way: Way::Sdk, mount: None }];
         for (way, name) in MOUNTS.into_iter().filter(|_| interfaces::obstacle().is_none()) {
-            let point = processes.mount(cluster, site, interfaces::Placed { name, host: name }, ROOT).await?;
+            let point =
+                processes.mount(cluster, site, interfaces::Placed { name, host: name }, &[ROOT]).await?;
             hosts.push(Host { name, way, mount: Some(Mount { point, process: processes.id_of(name)? }) });
         }
         Ok(Self { hosts, trap: Mutex::default() })
