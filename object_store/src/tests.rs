@@ -241,3 +241,38 @@ async fn objects_are_copied_and_renamed_across_volumes() {
         assert!(got.bytes().await.unwrap() == content, "{location}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn acknowledged_objects_outlast_client_and_servers() {
+    let (mut cluster, fs) = start().await;
+    let (names, large) = (["put", "create", "parts", "copy", "rename"], "new".repeat(800_000));
+    for name in names {
+        let call = async |fs: &Gfs| {
+            let (store, path, source) = (GfsStore::new(fs.clone()), Path::from(name), Path::from("source"));
+            store.put(&source, large.clone().into()).await.unwrap();
+            match name {
+                "put" => _ = store.put(&path, large.clone().into()).await.unwrap(),
+                "create" => {
+                    _ = store.put_opts(&path, large.clone().into(), PutMode::Create.into()).await.unwrap()
+                }
+                "copy" => store.copy(&source, &path).await.unwrap(),
+                "rename" => store.rename(&source, &path).await.unwrap(),
+                _ => {
+                    let mut upload = store.put_multipart(&path).await.unwrap();
+                    for part in large.as_bytes().chunks(1_000_000) {
+                        upload.put_part(part.to_vec().into()).await.unwrap();
+                    }
+                    upload.complete().await.unwrap();
+                }
+            }
+            store
+        };
+        cluster.call_and_freeze(call).unwrap();
+    }
+    cluster.kill_all().unwrap();
+    cluster.restart_all().unwrap();
+    cluster.wait_until_up().await.unwrap();
+    for name in names {
+        assert!(fs.read(format!("/{name}")).await.unwrap() == large, "{name}");
+    }
+}
