@@ -175,7 +175,8 @@ pub(super) fn change(path: &Path, call: &Call) -> io::Result<Option<File>> {
     if way == Way::Close {
         // Dropping the file would hide the error.
         return Ok(nix::unistd::close(file).map(|()| None)?);
-    } else if way == Way::Fdatasync {
+    }
+    if way == Way::Fdatasync {
         file.sync_data()?;
     } else if matches!(way, Way::Fsync | Way::Direct) {
         file.sync_all()?;

@@ -180,10 +180,10 @@ impl<'a> Series<'a> {
     }
 
     /// Clones a file that is being written, writes the clone, and takes a snapshot at once: the masters catch up within a second.
-    async fn snapshot_fresh_clone<'r>(
+    async fn snapshot_fresh_clone(
         &mut self,
         name: usize,
-        [writer, copier]: [&mut Process<'r>; 2],
+        [writer, copier]: [&mut Process<'_>; 2],
         dice: &mut StdRng,
     ) -> Result<bool> {
         Ok(self.write_both(writer, dice).await?
