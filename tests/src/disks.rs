@@ -102,8 +102,13 @@ impl Disks {
     }
 
     fn mount(&self, name: &str) -> Result<()> {
+        self.mount_with(name, "defaults")
+    }
+
+    fn mount_with(&self, name: &str, option: &str) -> Result<()> {
         let image = self.images.get(name).with_context(|| format!("no disk {name}"))?;
-        let options = ["-o".as_ref(), "loop,errors=continue".as_ref()];
+        let options = format!("{option},loop,errors=continue");
+        let options = ["-o".as_ref(), options.as_ref()];
         let image = image.as_os_str();
         let path = self.path(name);
         run("mount", options.into_iter().chain([image, path.as_os_str()]))
@@ -127,6 +132,15 @@ impl Disks {
         self.mount(name)?;
         self.dead.remove(name);
         Ok(())
+    }
+
+    /// Mounts a disk again with an option of ext4. No process may use it.
+    ///
+    /// # Errors
+    /// A command fails.
+    pub(crate) fn remount_with(&self, name: &str, option: &str) -> Result<()> {
+        run("umount", [self.path(name).as_os_str()])?;
+        self.mount_with(name, option)
     }
 
     /// Swaps the disks of two servers. No process may use them.

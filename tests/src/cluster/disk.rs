@@ -128,6 +128,14 @@ impl Cluster {
         names.iter().try_for_each(|name| self.empty_disk(name))
     }
 
+    /// Mounts the disk of a stopped server again, with an option of ext4.
+    ///
+    /// # Errors
+    /// The server has no disk of its own, or an I/O error.
+    pub fn remount_disk_with(&mut self, name: &str, option: &str) -> Result<()> {
+        self.own_disks()?.remount_with(name, option)
+    }
+
     fn power_up(&mut self, name: &str) -> Result<()> {
         let disks = self.own_disks()?;
         disks.boot(name)?;

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use gfs_client::Chunk;
 use gfs_client::fs::Gfs;
 use gfs_proto::id::ChunkIndex;
-use gfs_tests::{Cluster, Shape, eventually};
+use gfs_tests::{Cluster, Need, Shape, eventually, require};
 
 /// Time for the scrubber to find damage, and for the repair of the chunk.
 const SCRUB_TIMEOUT: Duration = Duration::from_secs(90);
@@ -83,6 +83,35 @@ async fn damage_is_repaired_and_never_read() {
 
     stop.store(true, Ordering::Relaxed);
     assert!(reader.await.unwrap().unwrap() > 0);
+}
+
+/// With this option, ext4 accepts `O_DIRECT`, but reads from the page cache.
+#[tokio::test(flavor = "multi_thread")]
+async fn scrubber_reads_the_device_with_data_journal() {
+    const SERVER: &str = "chunkserver-1";
+    const BYTES: usize = 8 << 20;
+    require!(Need::Disks);
+    let mut cluster = Cluster::start(Shape { disk_bytes: Some(3 << 30), ..Shape::default() }).await.unwrap();
+    cluster.connect().await.unwrap().write(UNREAD, vec![1; BYTES]).await.unwrap();
+    cluster.wait_until_replicated().await.unwrap();
+    cluster.stop_cleanly(SERVER).await.unwrap();
+    cluster.remount_disk_with(SERVER, "data=journal").unwrap();
+    cluster.restart(SERVER).unwrap();
+    cluster.wait_until_up().await.unwrap();
+    let device = rustix::fs::stat(cluster.disk_of(SERVER).unwrap()).unwrap().st_dev;
+    let counters = format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(device), rustix::fs::minor(device));
+    // The third number counts the sectors that were read.
+    let read_bytes = || {
+        let numbers = std::fs::read_to_string(&counters).unwrap();
+        512 * numbers.split_whitespace().nth(2).unwrap().parse::<usize>().unwrap()
+    };
+    // The first pass fills the page cache.
+    for pass in 1..=2 {
+        let before = read_bytes();
+        crate::run_once(&cluster, "scrub", &[]);
+        let read = read_bytes() - before;
+        assert!(read >= BYTES, "pass {pass} read {read} of {BYTES} bytes from the device");
+    }
 }
 
 async fn read_again_and_again(client: Gfs, bytes: Vec<u8>, stop: Arc<AtomicBool>) -> Result<u64> {
