@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_client::fs::{self, ErrorKind, File, Gfs, Lock, Writer};
+use gfs_client::fs::{self, Cause, ErrorKind, File, Gfs, Lock, Writer};
 
 use crate::connection::without_reply;
 use crate::failure::{Failure, Result};
@@ -35,7 +35,12 @@ impl Output {
     }
 
     async fn take_lock(&self) -> fs::Result<Lock> {
-        self.fs.lock(self.file.id()).wait(Duration::ZERO).await.map_err(|error| error.named(self.file.path()))
+        let lock = self.fs.lock(self.file.id()).wait(Duration::ZERO).await;
+        if lock.as_ref().is_err_and(|error| matches!(error.cause(), Some(Cause::Busy { .. }))) {
+            // A lock tries to create a missing file, and calls it busy if that fails. This call says that it was deleted.
+            self.file.attributes().await?;
+        }
+        lock.map_err(|error| error.named(self.file.path()))
     }
 
     async fn lock_empty_file(&mut self) -> Result<()> {
