@@ -21,3 +21,7 @@ class Shell:
         if status != "ok":
             raise JavaError(*results)
         return results
+
+    def resume(self) -> list[str]:
+        """Lets a call that has paused go on."""
+        return self("resume", "")

@@ -38,6 +38,8 @@ import org.apache.hadoop.yarn.util.FSDownload;
  *
  * <p>The setting test.user, "remote NAME" or "proxy NAME", makes the call with doAs. test.credentials names a file
  * with the credentials of that user.
+ *
+ * <p>A call that pauses answers early, and goes on at the next line, whatever that says.
  */
 public final class Shell {
   private Shell() {}
@@ -135,6 +137,30 @@ public final class Shell {
         Runtime.getRuntime().halt(0);
         yield List.of();
       }
+      case "write-with-pause" -> {
+        try (var out = fs.create(path)) {
+          if (!argument.isEmpty()) {
+            out.write(argument.getBytes(UTF_8));
+            out.hsync();
+          }
+          pause("ok");
+          // Too much to be stored in one step, which would need no lock.
+          out.write("x".repeat(Programs.MIB).getBytes(UTF_8));
+        }
+        yield List.of();
+      }
+      case "read-with-pauses" -> {
+        try (var in = fs.open(path)) {
+          String start = new String(in.readNBytes(Integer.parseInt(argument)), UTF_8);
+          pause("ok");
+          try {
+            pause("ok\t" + in.read(new byte[4096]));
+          } catch (IOException error) {
+            pause("ok\tfailed");
+          }
+          yield List.of(start + new String(in.readAllBytes(), UTF_8));
+        }
+      }
       case "write-dated" -> {
         Programs.write(fs, path, new byte[3 * Programs.MIB]);
         fs.setTimes(path, Long.parseLong(argument), -1);
@@ -179,6 +205,11 @@ public final class Shell {
       case "files" -> describe(RemoteIterators.toList(fs.listFiles(path, true)));
       default -> throw new AssertionError("unknown call " + call);
     };
+  }
+
+  private static void pause(String answer) throws IOException {
+    System.out.println(answer);
+    Programs.INPUT.readLine();
   }
 
   /** `hadoop fs`: its status and its output. */
