@@ -28,6 +28,9 @@ use crate::history::outcome::{Outcome, Refusal};
 /// meanwhile.
 const LISTED_BYTES: usize = 4096;
 const LISTING_PAUSE: Duration = Duration::from_millis(50);
+/// One extension in so many comes a while after its `open`, so that other hosts outdate the length that the mount has cached.
+const LATE_ONE_IN: u64 = 3;
+const LATE_PAUSE: Duration = Duration::from_millis(200);
 /// A listing that has more names never ends.
 const NAMES_MAX: usize = 100_000;
 
@@ -160,7 +163,12 @@ pub(super) fn change(path: &Path, call: &Call) -> io::Result<Option<File>> {
     let mut file = options.open(path)?;
     match *call {
         Call::Append { tag, length, .. } => file.write_all(&ends::record(tag, length))?,
-        Call::Extend { length, .. } => fallocate(&file, FallocateFlags::empty(), 0, length)?,
+        Call::Extend { length, .. } => {
+            if length.is_multiple_of(LATE_ONE_IN) {
+                std::thread::sleep(LATE_PAUSE);
+            }
+            fallocate(&file, FallocateFlags::empty(), 0, length)?;
+        }
         Call::Pages(pages::Call { change, .. }) => match change {
             Change::Write(written) if way == Way::Mapped => {
                 file.set_len(pages::FILE_BYTES)?;
