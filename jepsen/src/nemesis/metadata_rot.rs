@@ -3,16 +3,25 @@
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Result;
-use gfs_tests::Role;
+use futures::StreamExt;
+use gfs_tests::{Cluster, Role};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 
 use super::Nemesis;
+use crate::all_files::{client, files};
 
 /// How long the damaged server runs before the others: mostly long enough for grants without them.
 const ALONE_MS: Range<u64> = 2000..6000;
+/// The same after a crash at rest: longer than the masters wait for the others before they let one replica decide.
+const LONG_ALONE_MS: Range<u64> = 24_000..27_000;
+const AT_REST_SHARE: f64 = 0.4;
+/// How many files are asked for their lengths at a time, and the pause between two rounds.
+const ASKED_MAX: usize = 64;
+const ASKING_PAUSE: Duration = Duration::from_secs(1);
 /// How a record of the log begins, and where its sequence number and its payload are (`chunkserver/src/store/formats/records.rs`).
 const MAGIC: &[u8] = b"GLR1";
 const SEQUENCE_AT: usize = 16;
@@ -22,11 +31,16 @@ const RECENT_RECORDS: usize = 20;
 
 impl Nemesis<'_> {
     /// All chunkservers crash. One gets a flipped bit in its last or another recent log record, and starts first.
+    ///
+    /// Under load the last record is rarely acknowledged, so some crashes come while the clients pause.
     pub(super) async fn damage_log(&mut self) -> Result<()> {
         self.wait_until_whole().await?;
         let name = self.any(Role::Chunkserver)?;
+        let (recorder, is_at_rest) = (self.recorder, self.dice.random_bool(AT_REST_SHARE));
+        let quiet = if is_at_rest { Some(recorder.quiet().await) } else { None };
         self.recorder.nemesis(&format!("kill -9 all chunkservers; the log of {name} is damaged"))?;
         self.cluster.names(Role::Chunkserver).iter().try_for_each(|name| self.cluster.kill(name))?;
+        drop(quiet);
         let mut records = Vec::new();
         for path in files_named(&self.cluster.data_of(&name), &["log-"])? {
             let bytes = fs::read(&path)?;
@@ -36,12 +50,15 @@ impl Nemesis<'_> {
             records.extend(starts.map(|at| (sequence(at), path.clone(), at + PAYLOAD_AT)));
         }
         records.sort();
-        let recent = if self.dice.random() { 1 } else { RECENT_RECORDS };
+        let recent = if is_at_rest || self.dice.random() { 1 } else { RECENT_RECORDS };
         if let Some((_, path, at)) = records[records.len().saturating_sub(recent)..].choose(&mut self.dice) {
             self.flip_bit(path, *at..*at + 1)?;
         }
         self.cluster.restart(&name)?;
-        self.wait(ALONE_MS).await;
+        let alone_ms = self.dice.random_range(if is_at_rest { LONG_ALONE_MS } else { ALONE_MS });
+        tokio::time::timeout(Duration::from_millis(alone_ms), keep_asking_for_lengths(self.cluster))
+            .await
+            .ok();
         self.recorder.nemesis("start the other chunkservers")?;
         self.cluster.restart_all()
     }
@@ -71,6 +88,17 @@ impl Nemesis<'_> {
             self.struck();
         }
         Ok(())
+    }
+}
+
+/// Makes the masters decide where the files end, even if the workload only writes. Never returns.
+async fn keep_asking_for_lengths(cluster: &Cluster) {
+    loop {
+        if let Ok(client) = client(cluster).await {
+            let files = futures::stream::iter(files(&client).await.unwrap_or_default());
+            files.for_each_concurrent(ASKED_MAX, |file| async move { drop(file.len().await) }).await;
+        }
+        tokio::time::sleep(ASKING_PAUSE).await;
     }
 }
 
