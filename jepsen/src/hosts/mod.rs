@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 
 pub use needs::Needs;
 pub(crate) use network::Network;
-pub(crate) use switch::LinkFault;
+pub(crate) use switch::{HoldStart, LinkFault};
 
 /// The host of the runner, which observes and repairs the cluster. No fault affects its links.
 pub(crate) const CONTROL: &str = "control";

@@ -21,7 +21,7 @@ use tun_rs::{DeviceBuilder, Layer, SyncDevice};
 use super::CONTROL;
 use super::namespace::Namespace;
 use super::packet;
-use super::switch::{Fate, LinkFault, Switch};
+use super::switch::{Fate, HoldStart, LinkFault, Switch};
 
 /// Hosts have the addresses 10.77.0.1 and up, which exist only inside the namespaces.
 const SUBNET: [u8; 3] = [10, 77, 0];
@@ -95,6 +95,15 @@ impl Network {
         let to = self.number(to)?;
         self.shared.switch.lock().set(from, to, fault);
         Ok(())
+    }
+
+    /// With `None`, links that hold packets do so at once.
+    pub(crate) fn set_hold_start(&self, start: Option<HoldStart>) {
+        self.shared.switch.lock().hold_start = start;
+    }
+
+    pub(crate) fn awaits_hold_start(&self) -> bool {
+        self.shared.switch.lock().hold_start.is_some()
     }
 
     /// Limits the total bandwidth of a host's links, in each direction.

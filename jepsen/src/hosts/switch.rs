@@ -40,6 +40,15 @@ pub(crate) struct LinkFault {
     pub(crate) bytes_per_second: Option<u32>,
 }
 
+/// Lets links hold packets only from a certain packet on.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HoldStart {
+    /// That packet contains these bytes.
+    pub(crate) marker: &'static [u8],
+    /// So many earlier packets with them pass.
+    pub(crate) passing: u32,
+}
+
 /// What to do with an incoming packet.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Fate {
@@ -53,6 +62,8 @@ pub(super) enum Fate {
 #[derive(Debug)]
 pub(super) struct Switch {
     faults: BTreeMap<(usize, usize), LinkFault>,
+    /// `None` once that packet has come.
+    pub(super) hold_start: Option<HoldStart>,
     waiting: BinaryHeap<Reverse<Waiting>>,
     waiting_bytes: BTreeMap<usize, usize>,
     /// For each link of limited bandwidth, the time when it will have sent its last queued packet.
@@ -97,6 +108,7 @@ impl Switch {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             faults: BTreeMap::new(),
+            hold_start: None,
             waiting: BinaryHeap::new(),
             waiting_bytes: BTreeMap::new(),
             free_at: BTreeMap::new(),
@@ -125,6 +137,7 @@ impl Switch {
     /// Removes all faults.
     pub(super) fn clear(&mut self) {
         self.faults.clear();
+        self.hold_start = None;
         self.devices.clear();
         self.free_at.clear();
         let release = |Reverse(packet): Reverse<Waiting>| {
@@ -148,7 +161,7 @@ impl Switch {
         if fault.cut || self.hits(fault.lost) {
             return Fate::Keep;
         }
-        if fault.holds {
+        if fault.holds && self.has_hold_begun(packet) {
             self.wait(HELD, Duration::ZERO, to, packet);
             return Fate::Keep;
         }
@@ -173,6 +186,15 @@ impl Switch {
         }
         self.wait(due, fault.jitter, to, packet);
         Fate::Keep
+    }
+
+    fn has_hold_begun(&mut self, packet: &[u8]) -> bool {
+        if let Some(HoldStart { marker, passing }) = self.hold_start
+            && packet.windows(marker.len()).any(|bytes| bytes == marker)
+        {
+            self.hold_start = passing.checked_sub(1).map(|passing| HoldStart { marker, passing });
+        }
+        self.hold_start.is_none()
     }
 
     /// Returns the time when a packet will have passed the devices of both hosts; `None` if it is dropped.
@@ -265,6 +287,15 @@ mod tests {
         switch.clear();
         let arrived: Vec<_> = std::iter::from_fn(|| switch.due(MS)).map(|(_, packet)| packet[0]).collect();
         assert_eq!(arrived, [0, 1, 2]);
+    }
+
+    #[test]
+    fn a_hold_can_begin_at_a_marked_packet() {
+        let mut switch = Switch::new(7);
+        switch.hold_start = Some(HoldStart { marker: &[9], passing: 1 });
+        switch.set(0, 1, LinkFault { holds: true, ..LinkFault::default() });
+        let is_held = [9, 0, 9, 0].map(|byte| switch.take(0, 1, &mut [0, byte], MS) == Fate::Keep);
+        assert_eq!(is_held, [false, false, true, true]);
     }
 
     #[test]

@@ -44,6 +44,10 @@ const LARGE_ONE_IN: u64 = 101;
 const PART_BYTES: usize = 5 << 20;
 /// Files whose tags have this bit are longer by [`PART_BYTES`].
 pub(crate) const TWO_PARTS: u64 = 1 << 48;
+/// The tag of a record has these bits if a mount is to append it across a chunk border.
+pub(crate) const CROSSING: u64 = 0xcc_cccc << 40;
+/// What the packets with such a record contain.
+pub(crate) const CROSSING_MARKER: &[u8] = b"cccccc";
 
 /// Why nothing can be mounted here, if that is so.
 pub(crate) fn obstacle() -> Option<String> {

@@ -10,8 +10,8 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::Nemesis;
-use crate::hosts::{CLIENTS, LinkFault};
-use crate::interfaces::MOUNTS;
+use crate::hosts::{CLIENTS, HoldStart, LinkFault};
+use crate::interfaces::{CROSSING_MARKER, MOUNTS};
 
 /// How long a network fault lasts: sometimes shorter and sometimes longer than an election, the validation of
 /// a replica, and the fence of a server.
@@ -22,10 +22,18 @@ const FLAP_MS: std::ops::Range<u64> = 100..2000;
 const FLAPPING: Duration = Duration::from_secs(6);
 /// How long the messages of a mount are held back: shorter and longer than its timeout, and than twice that.
 const HOLD_MS: std::ops::Range<u64> = 4000..26_000;
+/// The same if the hold has begun within an append: long enough for other clients to give the mount up, and to append.
+const LONG_HOLD_MS: std::ops::Range<u64> = 26_000..32_000;
+/// How many messages of an append across a chunk border pass before a hold begins. Any hold can meet the first one.
+const PASSING_MESSAGES: std::ops::Range<u32> = 1..3;
+/// How long a hold waits for such an append, which not all workloads make, and the polling interval.
+const CROSSING_TIMEOUT: Duration = Duration::from_secs(5);
+const CROSSING_STEP: Duration = Duration::from_millis(50);
 
 /// Links, each in one direction: from, to.
 type Links = Vec<(String, String)>;
 
+const HOLD: LinkFault = LinkFault { holds: true, ..NO_FAULT };
 const CUT: LinkFault = LinkFault { cut: true, ..NO_FAULT };
 const NO_FAULT: LinkFault = LinkFault {
     cut: false,
@@ -186,14 +194,29 @@ impl Nemesis<'_> {
         self.disturb(&format!("cut of the clients from {}", servers.join(", ")), links, CUT).await
     }
 
-    /// Holds back what one mount sends to the chunkservers while the other clients go on, and then delivers it.
+    /// Holds back what one mount sends to the chunkservers while the other clients go on, and then delivers it. The hold begins in
+    /// the middle of an append across a chunk border, if one comes soon: such an append has several steps.
     pub(super) async fn hold_mount(&mut self) -> Result<()> {
         let (network, mount) = (self.network()?, MOUNTS[self.dice.random_range(0..MOUNTS.len())]);
-        self.recorder.nemesis(&format!("what {mount} sends to the chunkservers is held back"))?;
-        for server in self.chunkservers() {
-            network.set(mount, &server, LinkFault { holds: true, ..NO_FAULT })?;
+        let passing = self.dice.random_range(PASSING_MESSAGES);
+        network.set_hold_start(Some(HoldStart { marker: CROSSING_MARKER, passing }));
+        self.chunkservers().iter().try_for_each(|server| network.set(mount, server, HOLD))?;
+        let began = Instant::now();
+        while network.awaits_hold_start() && began.elapsed() < CROSSING_TIMEOUT {
+            tokio::time::sleep(CROSSING_STEP).await;
         }
-        self.wait(HOLD_MS).await;
+        if network.awaits_hold_start() {
+            network.set_hold_start(None);
+            self.recorder.nemesis(&format!("what {mount} sends to the chunkservers is held back"))?;
+            self.wait(HOLD_MS).await;
+        } else {
+            // If the mount could complain to the masters, a new chunk version would make its held writes harmless.
+            self.masters().iter().try_for_each(|master| network.set(mount, master, HOLD))?;
+            self.recorder
+                .nemesis(&format!("what {mount} sends to all servers is held back, within an append"))?;
+            self.count("holds_within_appends", 1);
+            self.wait(LONG_HOLD_MS).await;
+        }
         network.clear();
         // The late delivery is the effect, so a short run waits for it.
         self.struck();

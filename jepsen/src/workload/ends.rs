@@ -4,21 +4,25 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join};
 use gfs_client::fs::{self, ErrorKind, File, Gfs};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
+use tokio::sync::Notify;
 
 use super::interfaces::check_can_map;
 use super::{AGAIN, LAST_TIMEOUT, Minimum, Scene, TAGS_PER_CLIENT, TIMEOUT, Workload, pages, with_retries};
 use crate::check::ends::{Call, Content, FileId, HEAD_BYTES, NAMES, Reply, Way, check, record};
+use crate::check::interfaces::Interface;
 use crate::check::pages::{CHUNK_BYTES as SMALL_CHUNK_BYTES, Call as PagesCall, FILE_BYTES};
 use crate::history::outcome::Outcome;
-use crate::interfaces::{self, Interfaces};
+use crate::history::recorder::Process;
+use crate::interfaces::{self, CROSSING, Interfaces};
 
 /// The default of the product.
 const LARGE_CHUNK_BYTES: u64 = 64 << 20;
@@ -33,6 +37,12 @@ const JUMPS_BYTES_MAX: u64 = 2 << 20;
 const SMALL_BYTES: std::ops::Range<usize> = HEAD_BYTES + 1..2000;
 const LARGE_BYTES: std::ops::Range<usize> = 10_000..60_000;
 const RACING_BYTES: std::ops::Range<u64> = 1..6000;
+/// The share of a mount's turns in which it calls [`cross_border`].
+const CROSSING_SHARE: f64 = 0.08;
+/// The bytes of its record on each side of the border. The record fits in one packet.
+const HALF_BYTES: std::ops::Range<usize> = HEAD_BYTES..400;
+/// How long the other host waits for that append before it makes its own.
+const TAKEOVER_WAIT: Duration = Duration::from_secs(2);
 const MOUNT_WAYS: [Way; 6] =
     [Way::Close, Way::Fsync, Way::Fdatasync, Way::SyncFlag, Way::DataSyncFlag, Way::Direct];
 
@@ -110,7 +120,8 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     let client = scene.connect(TIMEOUT).await?;
     let chunk_bytes = u64::from(client.chunk_bytes().raw());
     let operations = if chunk_bytes > JUMPS_BYTES_MAX { LONG_ROUND_OPERATIONS } else { ROUND_OPERATIONS };
-    let mount = scene.interfaces.as_ref().and_then(|all| Some((all, interfaces::mount_of_client(number)?)));
+    let mount = scene.interfaces.as_deref().zip(interfaces::mount_of_client(number));
+    let patient = if mount.is_some() { Some(scene.connect(LAST_TIMEOUT).await?) } else { None };
     let mut chooser = Chooser {
         dice: scene.dice(number),
         tag: number * TAGS_PER_CLIENT,
@@ -123,6 +134,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     };
     let mut process = scene.recorder.process();
     let (mut open, mut files) = (None, Vec::new());
+    let mut earlier = None;
     while scene.goes_on_after(process.performed()) {
         scene.rest().await;
         let tick = scene.tick();
@@ -132,7 +144,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
                 tokio::time::sleep(AGAIN).await;
                 continue;
             };
-            (open, files) = (Some(round), opened);
+            (earlier, open, files) = (open, Some(round), opened);
         }
         let between_snapshots = operations / SNAPSHOTS_PER_ROUND;
         let name = chooser.dice.random_range(0..NAMES.len());
@@ -158,8 +170,50 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
             Outcome::Ok { .. } => {}
             Outcome::Fail { .. } | Outcome::Info { .. } => tokio::time::sleep(AGAIN).await,
         }
+        if let (Some(mount), Some(patient), Some(round)) = (mount, &patient, earlier)
+            && chooser.fresh.is_none()
+            && scene.goes_on_after(process.performed())
+            && chooser.dice.random_bool(CROSSING_SHARE)
+        {
+            let file = FileId { round, name: chooser.dice.random_range(0..NAMES.len()) };
+            cross_border(&scene, patient, mount, &mut process, &mut chooser, file).await?;
+        }
     }
     Ok(())
+}
+
+/// Appends across the next chunk border through a mount. When that ends or hangs, `client` appends too, as after a failover.
+/// Its timeout must be long enough to outwait a silent mount.
+///
+/// The file is of an earlier round: few others race for its border, and no snapshot ends the lease of a write that is under way.
+async fn cross_border(
+    scene: &Scene,
+    client: &Gfs,
+    (all, mount): (&Interfaces, Interface),
+    process: &mut Process<'_>,
+    chooser: &mut Chooser,
+    file: FileId,
+) -> Result<()> {
+    let Ok(open) = client.open(path(scene, &name_of(file))).await else { return Ok(()) };
+    let call = Call::Length { file };
+    let outcome = process.perform(call.clone(), through_sdk(scene, client, &open, &call)).await?;
+    let Outcome::Ok { value: Reply::Length(seen) } = outcome else { return Ok(()) };
+    let [before, behind] = [(); 2].map(|()| chooser.dice.random_range(HALF_BYTES));
+    let length = (seen + before as u64).next_multiple_of(chooser.chunk_bytes) - before as u64;
+    let call = Call::Extend { file, length, way: Way::Sdk };
+    process.perform(call.clone(), through_sdk(scene, client, &open, &call)).await?;
+
+    chooser.tag += 2;
+    let (tag, way, length) = (chooser.tag, chooser.next_way(), chooser.dice.random_range(SMALL_BYTES));
+    let crossing = Call::Append { file, tag: (tag - 1) | CROSSING, length: before + behind, way };
+    let next = Call::Append { file, tag, length, way: Way::Sdk };
+    let (ended, mut other) = (Notify::new(), scene.recorder.process());
+    let cross = process.perform(crossing.clone(), all.change(mount, name_of(file), crossing).boxed());
+    let take_over = async {
+        tokio::time::timeout(TAKEOVER_WAIT, ended.notified()).await.ok();
+        other.perform(next.clone(), through_sdk(scene, client, &open, &next)).await
+    };
+    try_join(cross.inspect(|_| ended.notify_one()), take_over).await.map(drop)
 }
 
 struct Chooser {
@@ -176,9 +230,13 @@ struct Chooser {
 }
 
 impl Chooser {
-    fn next_call(&mut self, file: FileId, turn: pages::Turn) -> Call {
+    fn next_way(&mut self) -> Way {
         let way = MOUNT_WAYS.choose(&mut self.dice).copied().filter(|_| self.is_mount).unwrap_or(Way::Sdk);
-        let way = if self.has_synced_mount && self.dice.random() { Way::SyncMount } else { way };
+        if self.has_synced_mount && self.dice.random() { Way::SyncMount } else { way }
+    }
+
+    fn next_call(&mut self, file: FileId, turn: pages::Turn) -> Call {
+        let way = self.next_way();
         let seen = self.seen.get(&file).copied().unwrap_or(0);
         let border = (seen + 1).next_multiple_of(self.chunk_bytes).min(JUMPS_BYTES_MAX.max(self.chunk_bytes));
         let lengths = if self.dice.random_bool(0.15) { LARGE_BYTES } else { SMALL_BYTES };
