@@ -14,7 +14,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use gfs_client::{Client, ClusterStatusReply, Options};
@@ -464,6 +464,7 @@ impl Cluster {
 
     /// Fails if a running chunkserver, or a running master of this group, is not part of the group yet.
     async fn check_group_is_up(&self, group: &str) -> Result<()> {
+        let asked = Instant::now();
         let (masters, status) = (self.masters_of(group), self.status_of(group).await?);
         let running = self.servers.iter().filter(|(_, server)| server.id().is_some());
         for (name, server) in running {
@@ -472,6 +473,9 @@ impl Cluster {
                 // A wiped server gets a new id. Its old id has the same address, and may still count as alive.
                 let listed =
                     status.servers.iter().filter(|server| server.alive && server.address == *address);
+                // Just after a restart, the last heartbeat is that of the former process.
+                let uptime = asked.saturating_duration_since(server.started);
+                let listed = listed.filter(|server| Duration::from_millis(server.last_heartbeat_ms) < uptime);
                 match listed.min_by_key(|server| server.last_heartbeat_ms) {
                     Some(server) => self.has_reported_space(server).await?,
                     None => false,

@@ -37,6 +37,8 @@ pub(crate) struct Process {
     /// A command that prepares the server's environment, then starts the server with `exec`; empty for none.
     wrapper: Vec<OsString>,
     child: Option<Child>,
+    /// When the server was last started.
+    pub(crate) started: Instant,
     /// Whether the test killed the server, so that its exit is expected.
     killed: bool,
     /// The server's exit status if it exited on its own; cleared when it is killed or started again.
@@ -70,6 +72,7 @@ impl Process {
             hosts,
             wrapper: Vec::new(),
             child: None,
+            started: Instant::now(),
             killed: false,
             ended: None,
             excused: false,
@@ -119,6 +122,7 @@ impl Process {
             command.envs(self.program_variables.iter().copied());
         }
         self.child = Some(self.hosts.spawn(&self.name, &mut command)?);
+        self.started = Instant::now();
         (self.killed, self.ended, self.excused) = (false, None, false);
         Ok(())
     }
