@@ -42,7 +42,9 @@ impl Nemesis<'_> {
             self.recorder
                 .nemesis(&format!("the log of {name} gets a flipped bit at {at} of {length} bytes"))?;
             let at = usize::try_from(at)?;
-            self.flip_bit(&log, at..at + 1)?;
+            if self.flip_bit(&log, at..at + 1)? {
+                self.struck();
+            }
         }
         self.cluster.restart_to_refuse(name)?;
         self.wait(DAMAGED_MS).await;

@@ -26,13 +26,16 @@ const ASKING_PAUSE: Duration = Duration::from_secs(1);
 const MAGIC: &[u8] = b"GLR1";
 const SEQUENCE_AT: usize = 16;
 const PAYLOAD_AT: usize = 40;
+/// The first byte of a mutation's payload.
+const MUTATION: u8 = 9;
 /// Older records are often covered by a table.
 const RECENT_RECORDS: usize = 20;
 
 impl Nemesis<'_> {
     /// All chunkservers crash. One gets a flipped bit in its last or another recent log record, and starts first.
     ///
-    /// Under load the last record is rarely acknowledged, so some crashes come while the clients pause.
+    /// Under load the last record is rarely acknowledged, so some crashes come while the clients pause. Then the last mutation is
+    /// damaged, and so are the records after it, which would reveal its loss.
     pub(super) async fn damage_log(&mut self) -> Result<()> {
         self.wait_until_whole().await?;
         let name = self.any(Role::Chunkserver)?;
@@ -47,18 +50,30 @@ impl Nemesis<'_> {
             let starts = (0..bytes.len()).step_by(8).filter(|at| bytes[*at..].starts_with(MAGIC));
             let sequence =
                 |at: usize| bytes.get(at + SEQUENCE_AT..)?.first_chunk().copied().map(u64::from_le_bytes);
-            records.extend(starts.map(|at| (sequence(at), path.clone(), at + PAYLOAD_AT)));
+            let is_mutation = |at: usize| bytes.get(at + PAYLOAD_AT) == Some(&MUTATION);
+            records.extend(starts.map(|at| (sequence(at), path.clone(), at + PAYLOAD_AT, is_mutation(at))));
         }
         records.sort();
-        let recent = if is_at_rest || self.dice.random() { 1 } else { RECENT_RECORDS };
-        if let Some((_, path, at)) = records[records.len().saturating_sub(recent)..].choose(&mut self.dice) {
-            self.flip_bit(path, *at..*at + 1)?;
+        let damaged: Vec<_> = match records.iter().rposition(|(.., is_mutation)| *is_mutation) {
+            Some(last_mutation) if is_at_rest => records[last_mutation..].iter().collect(),
+            _ => {
+                let recent = if self.dice.random() { 1 } else { RECENT_RECORDS };
+                records[records.len().saturating_sub(recent)..].choose(&mut self.dice).into_iter().collect()
+            }
+        };
+        let mut has_flipped = false;
+        for (_, path, at, _) in damaged {
+            has_flipped |= self.flip_bit(path, *at..*at + 1)?;
         }
         self.cluster.restart(&name)?;
         let alone_ms = self.dice.random_range(if is_at_rest { LONG_ALONE_MS } else { ALONE_MS });
         tokio::time::timeout(Duration::from_millis(alone_ms), keep_asking_for_lengths(self.cluster))
             .await
             .ok();
+        // The time alone is the effect, so a short run waits for its end.
+        if has_flipped {
+            self.struck();
+        }
         self.recorder.nemesis("start the other chunkservers")?;
         self.cluster.restart_all()
     }
@@ -72,22 +87,25 @@ impl Nemesis<'_> {
         let mut files = files_named(&self.cluster.data_of(&name), &["table-", "identity"])?;
         // The kill may have come while a copy was written.
         files.retain(|path| fs::read(path).ok() == fs::read(path.with_extension("copy")).ok());
-        if let Some(path) = files.choose(&mut self.dice) {
-            self.flip_bit(path, 0..usize::MAX)?;
+        if let Some(path) = files.choose(&mut self.dice)
+            && self.flip_bit(path, 0..usize::MAX)?
+        {
+            self.struck();
         }
         self.cluster.restart(&name)?;
         self.cluster.wait_until_up().await
     }
 
-    pub(super) fn flip_bit(&mut self, path: &Path, within: Range<usize>) -> Result<()> {
+    /// Returns false if the file has no byte in this range.
+    pub(super) fn flip_bit(&mut self, path: &Path, within: Range<usize>) -> Result<bool> {
         let mut bytes = fs::read(path)?;
         let within = within.start..within.end.min(bytes.len());
-        if !within.is_empty() {
-            bytes[self.dice.random_range(within)] ^= 1 << self.dice.random_range(0..8);
-            fs::write(path, bytes)?;
-            self.struck();
+        if within.is_empty() {
+            return Ok(false);
         }
-        Ok(())
+        bytes[self.dice.random_range(within)] ^= 1 << self.dice.random_range(0..8);
+        fs::write(path, bytes)?;
+        Ok(true)
     }
 }
 
