@@ -4,7 +4,7 @@ use gfs_proto::blocks::BlockSet;
 use gfs_proto::id::{
     ChunkHandle, ChunkIndex, ChunkVersion, DataId, EntryId, RequestId, Serial, ServerId, Uuid,
 };
-use gfs_proto::size::ChunkBytes;
+use gfs_proto::size::{BLOCK_BYTES, ChunkBytes};
 use gfs_proto::{Error, Result, fault, pb};
 
 use crate::data::PushBuffer;
@@ -150,6 +150,10 @@ pub(crate) fn copy_replica(
     let _only_one = server.copying.begin(copy)?;
     if let Some(chunk) = &earlier {
         chunk.with_state_inline(|state| check_copy_target(state, copy, version))?;
+    }
+    // Nothing can be appended to a bad block, so find that out before the chunk is copied.
+    if let Some(append) = appended.as_ref().filter(|append| !append.offset.is_multiple_of(BLOCK_BYTES)) {
+        server.store.read(source.handle, append.offset - 1, 1).map_err(server.to_wire_error())?;
     }
     if request.allows_links && server.group.is_root() {
         server.store.allow_links();

@@ -119,14 +119,6 @@ impl DamagedReplicas {
         std::mem::take(&mut self.known.lock().changed)
     }
 
-    pub(crate) fn recheck_soon(&self, handle: ChunkHandle) {
-        if self.count() > 0
-            && let Some(damage) = self.known.lock().replicas.get_mut(&handle)
-        {
-            damage.due = 0;
-        }
-    }
-
     /// Begins a round, and returns up to `limit` replicas that are due. Their next checks come after longer pauses.
     pub(crate) fn begin_round(&self, limit: usize) -> Vec<Recheck> {
         let Known { replicas, round, looked_at, .. } = &mut *self.known.lock();

@@ -14,6 +14,7 @@
 //! only when its record is durable and all earlier mutations are proven, so that a crash leaves either old or
 //! new bytes.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -319,7 +320,7 @@ fn apply_overwrite(
     // survive a power cut.
     let completion = Completion::default();
     let ticket = Ticket::new(change.offset, change.chunk_length, completion.clone());
-    let offset = change.offset;
+    let (offset, length) = (change.offset, change.length);
     let work = disk.work.clone();
     let overwritten_chunk = chunk.clone();
     let done = Box::new(move |result: Result<()>| {
@@ -332,10 +333,24 @@ fn apply_overwrite(
         AppendOptions { data: mutation.data.clone(), sync_level: SyncLevel::Durable, done: Some(done) };
     let sequence = apply_to_meta_and_log(disk, chunk, state, permit, change, options);
     state.overlays.push_back(Overlay { sequence, offset, data: mutation.data.clone() });
-    // The overwrite may have replaced a bad block.
-    disk.damaged.recheck_soon(chunk.handle);
+    forget_damage_in(disk, chunk, state, offset..offset + length);
     fault::at("store::apply::overwritten");
     Ok(ticket)
+}
+
+/// Counts the blocks that lie wholly within these overwritten bytes as good.
+fn forget_damage_in(disk: &Disk, chunk: &Arc<Chunk>, state: &mut State, bytes: Range<u32>) {
+    let before = disk.damaged.of(chunk.handle);
+    let mut bad = before.clone();
+    for block in before.iter() {
+        let start = checksums::start_of(block);
+        if bytes.contains(&start) && start + checksums::block_length(block, state.length()) <= bytes.end {
+            bad.remove(block);
+        }
+    }
+    if bad != before {
+        disk.set_bad_blocks(chunk, state, bad);
+    }
 }
 
 /// New checksums of the blocks that an overwrite touches. Blocks that it changes only in part are verified

@@ -29,7 +29,7 @@ pub struct CopyOptions {
     pub length: Option<u32>,
     /// The file that gets the copy, and the index of the chunk in that file.
     pub place: Option<(EntryId, ChunkIndex)>,
-    /// The blocks that are corrupt in all replicas. The copy may lack them, too.
+    /// The blocks that all replicas have reported as corrupt. The copy may lack those that still are.
     pub lost_blocks: BlockSet,
 }
 
@@ -70,8 +70,13 @@ pub(crate) fn copy(
         return store.store_version(made.handle, made.version, Membership::Joiner);
     }
     let content = store.content(handle)?;
+    // Guard lost_by_old_report: an overwrite may have replaced a block that the leader still takes for lost.
+    let is_gap = |block: &u32| {
+        matches!(store.read(handle, checksums::start_of(*block), 1), Err(Error::Corrupt { .. }))
+    };
+    let gaps: BlockSet = options.lost_blocks.iter().filter(is_gap).collect();
     let mut kept = match options.length {
-        Some(length) => resized_content(store, handle, &content, length, &options.lost_blocks)?,
+        Some(length) => resized_content(store, handle, &content, length, &gaps)?,
         None => Content { block_crcs: content.block_crcs.clone(), requests: Requests::default(), ..content },
     };
     kept.requests = options.requests_of_copy(&content.requests, target.handle);
@@ -83,13 +88,7 @@ pub(crate) fn copy(
     }
     store.store_version(target.handle, target.version, Membership::Joiner)?;
     fault::at("store::copy::begin");
-    // A lost block that is intact again is copied, unless the copy has another checksum for it.
-    let is_gap = |block: &u32| {
-        kept.block_crcs.get(*block as usize) != content.block_crcs.get(*block as usize)
-            || matches!(store.read(handle, checksums::start_of(*block), 1), Err(Error::Corrupt { .. }))
-    };
-    let known =
-        KnownBlocks { gaps: options.lost_blocks.iter().filter(is_gap).collect(), ..KnownBlocks::default() };
+    let known = KnownBlocks { gaps, ..KnownBlocks::default() };
     let mut adoption =
         store.begin_adoption_with(target.handle, target.version, kept, Origin::Unknown, known)?;
     for range in adoption.missing_ranges() {
@@ -125,7 +124,7 @@ fn resized_content(
     handle: ChunkHandle,
     content: &Content,
     length: u32,
-    lost_blocks: &BlockSet,
+    gaps: &BlockSet,
 ) -> Result<Content> {
     let limit = store.find(handle)?.0.options.chunk_bytes_max.raw();
     if length > limit {
@@ -140,7 +139,7 @@ fn resized_content(
         block_crcs.truncate(length.div_ceil(BLOCK_BYTES) as usize);
         let start = checksums::start_of(checksums::block_of(length));
         if let Some(last) = block_crcs.last_mut().filter(|_| start < length && length < content.length) {
-            *last = if lost_blocks.contains(checksums::block_of(length)) {
+            *last = if gaps.contains(checksums::block_of(length)) {
                 // The true checksum is unknown. All members take this one, which the zeros of a gap never match.
                 !crc32fast::hash(&vec![0; (length - start) as usize])
             } else {

@@ -102,6 +102,19 @@ fn short_copy_can_be_far_into_its_file() {
 }
 
 #[test]
+fn truncation_keeps_an_intact_block_that_the_leader_takes_for_lost() {
+    let (_, files) = memory();
+    let (store, bytes) = source(&files);
+    for (copy, length) in (2..).zip([4, BLOCK_BYTES, BLOCK_BYTES + 4, 199_000, 200_000, 200_100]) {
+        let options = CopyOptions { lost_blocks: (0..4).collect(), ..first_bytes(length) };
+        store.copy(at(1, 1), at(copy, 1), options).unwrap();
+        let mut expected = bytes.to_vec();
+        expected.resize(length as usize, 0);
+        assert_eq!(whole(&store, handle(copy)).unwrap(), expected, "{length}");
+    }
+}
+
+#[test]
 fn lost_blocks_stay_lost_in_a_copy_and_intact_ones_are_kept() {
     let (memory, files) = memory();
     let (store, bytes) = source(&files);

@@ -203,6 +203,20 @@ fn only_a_whole_overwrite_repairs_a_damaged_block() {
 }
 
 #[test]
+fn overwritten_block_is_good_at_once_beside_another_bad_one() {
+    let (memory, store, _) = alive(3 * 65_536 + 1000);
+    for block in [0, 1, 3] {
+        memory.flip_bit(&chunk_path(&memory), block * 65_536 * 8);
+    }
+    assert_eq!(store.verify(handle(1)).unwrap(), [0, 1, 3]);
+    for (serial, block, length, left) in [(2, 3, 1000, &[0, 1][..]), (3, 1, 65_536 + 10, &[0])] {
+        let overwrite = write(serial, block * BLOCK_BYTES, pattern(length, 6));
+        store.apply(handle(1), &overwrite).unwrap().wait().unwrap();
+        assert_eq!(store.condition(handle(1)).bad.iter().collect::<Vec<_>>(), left);
+    }
+}
+
+#[test]
 fn full_disk_refuses_writes_and_loses_no_data() {
     let (memory, store, bytes) = alive(1000);
     let used: u64 = memory.paths().iter().map(|path| memory.file_content(path).unwrap().len() as u64).sum();

@@ -8,7 +8,6 @@ use std::time::Duration;
 use gfs_plan::health::ReplicaState;
 use gfs_proto::blocks::BlockSet;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
-use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault, pb};
 use gfs_state::chunks::copy_on_write::is_shared;
@@ -276,12 +275,6 @@ impl Copies {
         let CopySource { chunk, version, length, position: ChunkPosition { file, index }, appended } =
             original;
         let lost_blocks = self.lost_blocks(&original);
-        // Fail early: no server would append to a lost block.
-        if let Some(block) = appended.and(length).map(|end| end / BLOCK_BYTES)
-            && lost_blocks.contains(block)
-        {
-            return Err(Error::Corrupt { handle: chunk.handle, block });
-        }
         let request = pb::CopyReplicaRequest {
             head: None,
             handle: chunk.handle.raw(),
@@ -325,8 +318,13 @@ impl Copies {
         // chunk don't count, because they make no copy.
         let enough = chunk.goal.min(read::min_replicas(&*self.context.log.view())?);
         let copies = u32::try_from(members.len()).unwrap_or(u32::MAX);
-        // The client tries again, since repair may mend the block.
         if let Some(error) = bad_block.filter(|_| copies < enough) {
+            // Only an append fails at a lost block. Otherwise the client tries again, since repair may mend the block.
+            if let Error::Corrupt { block, .. } = error
+                && lost_blocks.contains(block)
+            {
+                return Err(Error::Corrupt { handle: chunk.handle, block });
+            }
             return Err(Error::unavailable(format!(
                 "this change needs a new copy of one of the file's chunks, but that chunk is damaged ({error}): see `gfs fsck`"
             )));

@@ -233,6 +233,25 @@ async fn plain_appends_wait_until_a_lost_last_block_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn replaced_block_is_used_before_the_leader_knows_of_it() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let (paths, bytes) = files_with_lost_blocks(&cluster, &fs).await;
+    until_fsck_says(&cluster, 6, "2 damaged").await;
+    for (path, length) in paths.into_iter().zip([3 * BLOCK + 4, bytes.len()]) {
+        let file = fs.open(path).await.unwrap();
+        // This seals the chunk, so that later appends go through the leader.
+        file.append("refused").await.unwrap_err();
+        file.write_at(3 * BLOCK as u64, &bytes[3 * BLOCK..]).await.unwrap();
+        if length < bytes.len() {
+            file.truncate(length as u64).await.unwrap();
+        }
+        assert_eq!(file.append("more").await.unwrap(), length as u64);
+        assert_lacks_only(&fs, path, &[&bytes[..length], b"more"].concat(), &[1]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_truncation_gives_up_a_block_that_a_silent_server_has() {
     let mut cluster = Cluster::start(Shape { chunkservers: 3, ..Shape::default() }).await.unwrap();
     let fs = cluster.connect().await.unwrap();
