@@ -86,6 +86,8 @@ struct Refusal {
     is_ignored: bool,
     /// Whether the thread has looked up a whole path since.
     is_repeated: bool,
+    /// The file at the end of that path, until the thread looks up another name.
+    found: Option<(NameHash, EntryId)>,
     /// The name of the file whose `open` was refused, until the thread opens a file again.
     opening: Option<NameHash>,
     /// The last name in the target of the last symbolic link that the thread has looked up since.
@@ -182,6 +184,8 @@ impl KernelNames {
             names.by_name.remove(&hash);
         } else if let Some(refusal) = names.refusals.get(&lookup.caller) {
             refusal.names.retain(|name| *name != hash);
+            let ends_path = entry.is_file() && !refusal.is_repeated && !refusal.is_ignored;
+            refusal.found = ends_path.then_some((hash, entry.id));
             refusal.is_repeated |= entry.is_file();
             if entry.is_symlink() {
                 refusal.link_target = entry.target.rsplit('/').next().map(str::to_owned);
@@ -288,6 +292,12 @@ impl KernelNames {
         });
         !is_only_read && !is_second_attempt && names.other_name(hash, entry, lookup.began).is_some()
     }
+    /// Whether a lookup may be that of the target in the second attempt of a rename, whose source is this entry too.
+    pub(crate) fn may_end_second_attempt(&self, lookup: &Lookup<'_>, entry: &Attributes) -> bool {
+        let names = self.0.lock();
+        let found = names.refusals.peek(&lookup.caller).and_then(|last| last.found);
+        found.is_some_and(|(name, id)| id == entry.id && name != NameHash::of(lookup.at))
+    }
     /// The part of an entry's path that the kernel may have followed without asking at this time, and the directory where
     /// that part begins.
     pub(crate) fn cached_path(&self, id: EntryId, time: Instant) -> Option<(EntryId, String)> {
@@ -335,7 +345,15 @@ impl KernelNames {
         let path = std::iter::once(hash).chain(names.upwards(at.0).map(GivenName::hash)).collect();
         names.refusals.insert(
             caller,
-            Refusal { names: path, until, is_ignored, is_repeated: false, opening: None, link_target: None },
+            Refusal {
+                names: path,
+                until,
+                is_ignored,
+                is_repeated: false,
+                found: None,
+                opening: None,
+                link_target: None,
+            },
         );
         true
     }

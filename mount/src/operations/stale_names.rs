@@ -3,17 +3,23 @@
 
 use std::time::Duration;
 
-use fuser::Errno;
+use fuser::{Errno, FileAttr};
 use gfs_client::fs::{Attributes, Cause, EntryId};
+use gfs_proto::volume::Group;
 use tokio::time::Instant;
 
-use super::tree::{KernelEntry, Tree};
+use super::tree::{KernelEntry, Tree, Validity};
 use crate::caches::kernel_names::{Caller, Lookup};
 use crate::caches::pinned_files::{Hold, try_hold};
 use crate::errno::{KernelResult, cause_of_refusal, is_not_found};
 
 /// How often a lookup starts again because the file was replaced before it could be pinned.
 const PIN_ATTEMPTS: u32 = 32;
+
+/// An id that no entry has: the last one of the group that has given out `id`.
+fn vanished_id_beside(id: EntryId) -> EntryId {
+    EntryId::from_raw(Group::of_id(id.raw()).ids().end - 1)
+}
 
 impl Tree {
     /// Looks up a name for the kernel.
@@ -57,11 +63,22 @@ impl Tree {
             // without asking the mount.
             Ok(found) if self.kernel_names.has_moved(lookup, &found.entry) => {
                 self.directory_cache().record_change(found.entry.id);
+                if self.kernel_names.may_end_second_attempt(lookup, &found.entry) {
+                    return Ok(self.as_vanished_file(found));
+                }
                 self.try_refuse_name(caller, at, is_revalidation)
             }
             Ok(_) | Err(_) => false,
         };
         if is_refused { Err(Errno::ESTALE) } else { found }
+    }
+    /// Shows a file under an id that no entry has, where a refusal might reach the program. A rename then comes to the mount,
+    /// because it goes by names. A call that needs the file finds it gone, and is refused in turn.
+    fn as_vanished_file(&self, found: &KernelEntry) -> KernelEntry {
+        let mut entry = found.entry.clone();
+        entry.id = vanished_id_beside(entry.id);
+        let attributes = FileAttr { ino: self.view.inode(entry.id), ..found.attributes };
+        KernelEntry { entry, attributes, validity: Validity::both(Duration::ZERO) }
     }
     async fn find_and_pin_if_contended(&self, lookup: &Lookup<'_>) -> KernelResult<KernelEntry> {
         let at = lookup.at;
@@ -105,7 +122,12 @@ impl Tree {
         result: KernelResult<T>,
     ) -> KernelResult<T> {
         match result {
-            Err(Errno::ENOENT) if self.try_refuse_entry(caller, id, false) => Err(Errno::ESTALE),
+            // Before a `link`, the kernel asks for the attributes, and ignores that refusal.
+            Err(Errno::ENOENT)
+                if self.try_refuse_entry(caller, id, false) || id == vanished_id_beside(id) =>
+            {
+                Err(Errno::ESTALE)
+            }
             result => result,
         }
     }

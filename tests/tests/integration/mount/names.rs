@@ -106,7 +106,67 @@ async fn of_two_renames_of_one_entry_one_succeeds() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn race_for_a_file_that_was_just_renamed_has_one_winner() {
+    require!(Need::Fuse);
+    let hosts = Hosts::start(false).await;
+    hosts.fs.create_dir("/cur").await.unwrap();
+    for round in 0..200 {
+        let (new, job) = (format!("{round}.new"), format!("{round}.job"));
+        let taken = if round % 2 == 0 { format!("cur/{round}") } else { format!("{round}.taken") };
+        let path = |name: &str| hosts.two.point().join(name);
+        hosts.fs.create(format!("/{new}")).await.unwrap();
+        fs::metadata(path(&new)).unwrap();
+        hosts.fs.rename(format!("/{new}"), format!("/{job}")).await.unwrap();
+        let (from, to) = (path(&job), path(&taken));
+        let on_mount =
+            tokio::task::spawn_blocking(move || fs::rename(from, to).map_err(|error| error.kind()));
+        tokio::time::sleep(Duration::from_millis(round % 10)).await;
+        let has_lost = hosts.fs.rename(format!("/{job}"), format!("/{taken}")).await.is_err();
+        assert_eq!(
+            on_mount.await.unwrap(),
+            if has_lost { Ok(()) } else { Err(ErrorKind::NotFound) },
+            "{round}"
+        );
+    }
+}
+
 type Call = fn(&Path) -> io::Result<()>;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_reach_a_file_that_is_renamed_twice() {
+    require!(Need::Fuse);
+    let calls: [Call; 9] = [
+        |path| {
+            fs::metadata(path).map(|found| assert!(found.ino() < 1 << 40, "the inode number is a real one"))
+        },
+        |path| fs::read(path).map(|read| assert_eq!(read, b"work")),
+        |path| fs::write(path, "done"),
+        |path| fs::set_permissions(path, Permissions::from_mode(0o600)),
+        |path| fs::hard_link(path, path.with_extension("link")),
+        |path| Ok(rustix::fs::setxattr(path, "user.a", b"b", XattrFlags::empty())?),
+        |path| Ok(rustix::fs::access(path, rustix::fs::Access::READ_OK)?),
+        |path| {
+            fs::rename(path, path.with_extension("done"))
+                .and_then(|()| fs::read(path.with_extension("done")))
+                .map(drop)
+        },
+        |path| fs::remove_file(path),
+    ];
+    for closed in [false, true] {
+        let hosts = Hosts::start(closed).await;
+        for (number, call) in calls.iter().enumerate() {
+            let [new, job, taken] = ["new", "job", "taken"].map(|end| format!("{number}.{end}"));
+            let path = |name: &str| hosts.one.point().join(name);
+            hosts.fs.upload(format!("/{new}"), &b"work"[..]).await.unwrap();
+            for (from, to) in [(&new, &job), (&job, &taken)] {
+                fs::metadata(path(from)).unwrap();
+                hosts.fs.rename(format!("/{from}"), format!("/{to}")).await.unwrap();
+            }
+            call(&path(&taken)).unwrap_or_else(|error| panic!("call {number}: {error}"));
+        }
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_reach_the_file_that_has_replaced_another() {
