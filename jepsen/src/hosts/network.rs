@@ -97,7 +97,7 @@ impl Network {
         Ok(())
     }
 
-    /// With `None`, links that hold packets do so at once.
+    /// Sets the packet from which on links with the fault `holds` hold packets back. With `None`, they hold all packets back.
     pub(crate) fn set_hold_start(&self, start: Option<HoldStart>) {
         self.shared.switch.lock().hold_start = start;
     }

@@ -40,12 +40,12 @@ pub(crate) struct LinkFault {
     pub(crate) bytes_per_second: Option<u32>,
 }
 
-/// Lets links hold packets only from a certain packet on.
+/// Describes the first packet that links with the fault `holds` hold back. Earlier packets are delivered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HoldStart {
-    /// That packet contains these bytes.
+    /// Bytes that this packet contains.
     pub(crate) marker: &'static [u8],
-    /// So many earlier packets with them pass.
+    /// How many packets with the marker are still delivered before the hold begins.
     pub(crate) passing: u32,
 }
 
@@ -62,7 +62,7 @@ pub(super) enum Fate {
 #[derive(Debug)]
 pub(super) struct Switch {
     faults: BTreeMap<(usize, usize), LinkFault>,
-    /// `None` once that packet has come.
+    /// The packet that a hold is waiting for; `None` if holds take effect at once.
     pub(super) hold_start: Option<HoldStart>,
     waiting: BinaryHeap<Reverse<Waiting>>,
     waiting_bytes: BTreeMap<usize, usize>,

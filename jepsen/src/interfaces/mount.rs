@@ -28,7 +28,8 @@ use crate::history::outcome::{Outcome, Refusal};
 /// meanwhile.
 const LISTED_BYTES: usize = 4096;
 const LISTING_PAUSE: Duration = Duration::from_millis(50);
-/// One extension in so many comes a while after its `open`, so that other hosts outdate the length that the mount has cached.
+/// About one `fallocate` in this many waits for [`LATE_PAUSE`] after its `open`. Meanwhile other hosts can make the file longer
+/// than the length that the mount has cached.
 const LATE_ONE_IN: u64 = 3;
 const LATE_PAUSE: Duration = Duration::from_millis(200);
 /// A listing that has more names never ends.

@@ -26,7 +26,7 @@ const ASKING_PAUSE: Duration = Duration::from_secs(1);
 const MAGIC: &[u8] = b"GLR1";
 const SEQUENCE_AT: usize = 16;
 const PAYLOAD_AT: usize = 40;
-/// The first byte of a mutation's payload.
+/// The record type of a write to a chunk. A record's type is the first byte of its payload.
 const MUTATION: u8 = 9;
 /// Older records are often covered by a table.
 const RECENT_RECORDS: usize = 20;
@@ -70,7 +70,7 @@ impl Nemesis<'_> {
         tokio::time::timeout(Duration::from_millis(alone_ms), keep_asking_for_lengths(self.cluster))
             .await
             .ok();
-        // The time alone is the effect, so a short run waits for its end.
+        // Count the fault only now, or a short run would start the other servers before this one has been alone long enough.
         if has_flipped {
             self.struck();
         }

@@ -37,11 +37,11 @@ const JUMPS_BYTES_MAX: u64 = 2 << 20;
 const SMALL_BYTES: std::ops::Range<usize> = HEAD_BYTES + 1..2000;
 const LARGE_BYTES: std::ops::Range<usize> = 10_000..60_000;
 const RACING_BYTES: std::ops::Range<u64> = 1..6000;
-/// The share of a mount's turns in which it calls [`cross_border`].
+/// The probability that a client with a mount calls [`cross_border`] after one of its operations.
 const CROSSING_SHARE: f64 = 0.08;
-/// The bytes of its record on each side of the border. The record fits in one packet.
+/// How many bytes of the record of [`cross_border`] lie on each side of the chunk border. So few that it fits in one packet.
 const HALF_BYTES: std::ops::Range<usize> = HEAD_BYTES..400;
-/// How long the other host waits for that append before it makes its own.
+/// How long the second client of [`cross_border`] waits for the mount's append before it appends too.
 const TAKEOVER_WAIT: Duration = Duration::from_secs(2);
 const MOUNT_WAYS: [Way; 6] =
     [Way::Close, Way::Fsync, Way::Fdatasync, Way::SyncFlag, Way::DataSyncFlag, Way::Direct];

@@ -292,8 +292,9 @@ impl KernelNames {
         });
         !is_only_read && !is_second_attempt && names.other_name(hash, entry, lookup.began).is_some()
     }
-    /// Whether a lookup may be that of the target in the second attempt of a rename, whose source is this entry too.
-    pub(crate) fn may_end_second_attempt(&self, lookup: &Lookup<'_>, entry: &Attributes) -> bool {
+    /// Whether the calling thread, in its retry after `ESTALE`, has just found this same entry under another name. That happens
+    /// if it renames a file that another host has meanwhile moved to the same target.
+    pub(crate) fn may_be_target_of_repeated_rename(&self, lookup: &Lookup<'_>, entry: &Attributes) -> bool {
         let names = self.0.lock();
         let found = names.refusals.peek(&lookup.caller).and_then(|last| last.found);
         found.is_some_and(|(name, id)| id == entry.id && name != NameHash::of(lookup.at))

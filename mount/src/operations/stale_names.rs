@@ -17,7 +17,7 @@ use crate::errno::{KernelResult, cause_of_refusal, is_not_found};
 const PIN_ATTEMPTS: u32 = 32;
 
 /// An id that no entry has: the last one of the group that has given out `id`.
-fn vanished_id_beside(id: EntryId) -> EntryId {
+fn unused_id_in_group_of(id: EntryId) -> EntryId {
     EntryId::from_raw(Group::of_id(id.raw()).ids().end - 1)
 }
 
@@ -63,8 +63,8 @@ impl Tree {
             // without asking the mount.
             Ok(found) if self.kernel_names.has_moved(lookup, &found.entry) => {
                 self.directory_cache().record_change(found.entry.id);
-                if self.kernel_names.may_end_second_attempt(lookup, &found.entry) {
-                    return Ok(self.as_vanished_file(found));
+                if self.kernel_names.may_be_target_of_repeated_rename(lookup, &found.entry) {
+                    return Ok(self.with_unused_id(found));
                 }
                 self.try_refuse_name(caller, at, is_revalidation)
             }
@@ -72,11 +72,13 @@ impl Tree {
         };
         if is_refused { Err(Errno::ESTALE) } else { found }
     }
-    /// Shows a file under an id that no entry has, where a refusal might reach the program. A rename then comes to the mount,
-    /// because it goes by names. A call that needs the file finds it gone, and is refused in turn.
-    fn as_vanished_file(&self, found: &KernelEntry) -> KernelEntry {
+    /// Gives a found file an id that no entry has. This replaces `ESTALE` where the kernel may have used up its one retry.
+    ///
+    /// In a rename, the kernel then sees two different inodes, and sends the rename, which the masters decide by the names.
+    /// Any other call is a first attempt: it gets `ESTALE` when it uses the id, and its retry finds the real file.
+    fn with_unused_id(&self, found: &KernelEntry) -> KernelEntry {
         let mut entry = found.entry.clone();
-        entry.id = vanished_id_beside(entry.id);
+        entry.id = unused_id_in_group_of(entry.id);
         let attributes = FileAttr { ino: self.view.inode(entry.id), ..found.attributes };
         KernelEntry { entry, attributes, validity: Validity::both(Duration::ZERO) }
     }
@@ -122,9 +124,10 @@ impl Tree {
         result: KernelResult<T>,
     ) -> KernelResult<T> {
         match result {
-            // Before a `link`, the kernel asks for the attributes, and ignores that refusal.
+            // The unused id always gets `ESTALE`, even twice in one call: before a `link`, the kernel asks for the file's
+            // attributes, and ignores an error there.
             Err(Errno::ENOENT)
-                if self.try_refuse_entry(caller, id, false) || id == vanished_id_beside(id) =>
+                if self.try_refuse_entry(caller, id, false) || id == unused_id_in_group_of(id) =>
             {
                 Err(Errno::ESTALE)
             }

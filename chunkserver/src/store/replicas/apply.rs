@@ -333,13 +333,13 @@ fn apply_overwrite(
         AppendOptions { data: mutation.data.clone(), sync_level: SyncLevel::Durable, done: Some(done) };
     let sequence = apply_to_meta_and_log(disk, chunk, state, permit, change, options);
     state.overlays.push_back(Overlay { sequence, offset, data: mutation.data.clone() });
-    forget_damage_in(disk, chunk, state, offset..offset + length);
+    mark_overwritten_blocks_good(disk, chunk, state, offset..offset + length);
     fault::at("store::apply::overwritten");
     Ok(ticket)
 }
 
 /// Counts the blocks that lie wholly within these overwritten bytes as good.
-fn forget_damage_in(disk: &Disk, chunk: &Arc<Chunk>, state: &mut State, bytes: Range<u32>) {
+fn mark_overwritten_blocks_good(disk: &Disk, chunk: &Arc<Chunk>, state: &mut State, bytes: Range<u32>) {
     let before = disk.damaged.of(chunk.handle);
     let mut bad = before.clone();
     for block in before.iter() {
