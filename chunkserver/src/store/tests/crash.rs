@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::version as v;
 use super::*;
+use crate::store::files::Open;
 
 /// Number of runs. The number of a run is its seed.
 const SEEDS: u64 = 40;
@@ -432,4 +433,28 @@ fn acknowledged_content_survives_any_crash() {
     for seed in 0..SEEDS {
         Run::new(seed).run();
     }
+}
+
+#[test]
+fn blocks_lent_before_a_kill_survive_an_overwrite() {
+    let (memory, files) = memory();
+    let (old, new) = (pattern(BLOCK_BYTES as usize, 1), pattern(BLOCK_BYTES as usize, 2));
+    let store = open_in(&files, 1).unwrap();
+    store.create(handle(1), version(1)).unwrap();
+    store.apply(handle(1), &append(1, old.clone())).unwrap().wait().unwrap();
+    let _lent = store.file_range(handle(1), 0, BLOCK_BYTES).unwrap();
+    memory.die_after(0);
+    drop(store);
+    memory.kill();
+    // The files of the killed process can't be read. This one stands for the pages that its socket still holds.
+    let being_sent = files.open(&chunk_path(&memory), Open::Existing).unwrap();
+
+    let store = open_in(&files, 2).unwrap();
+    store.apply(handle(1), &write(2, 0, new.clone())).unwrap().wait().unwrap();
+    assert!(whole(&store, handle(1)).unwrap() == new, "the overwrite is missing");
+    // Closing the store writes all bytes to the file.
+    store.close().unwrap();
+    let mut sent = vec![0; old.len()];
+    being_sent.read_at(&mut sent, 0).unwrap();
+    assert!(old == sent, "lent blocks changed");
 }

@@ -1,9 +1,12 @@
 //! Scripts about the lengths and times of files that are written, copied and truncated.
 
 use expect_test::expect;
+use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId};
+use gfs_proto::time::UnixMs;
 
-use crate::schema::command::LATE_REPORTS_LEVEL;
+use crate::schema::command::{LATE_REPORTS_LEVEL, PRECONDITIONS_LEVEL};
 use crate::tests::{World, check_at_cluster_version_2};
+use crate::{Command, Proposal, Rejected};
 
 #[test]
 fn each_change_updates_times_and_change_counter() {
@@ -312,5 +315,43 @@ fn write_ends_what_gateways_know_about_the_content() {
             if is_removed { 1 } else { 4 },
             "{level} {write}: {left}"
         );
+    }
+}
+
+#[test]
+fn truncation_removes_no_chunk_that_is_not_frozen() {
+    let empty_file = |world: &mut World, chunks: &[u64]| {
+        let frozen =
+            chunks.iter().map(|&raw| (ChunkHandle::from_raw(raw), ChunkVersion::from_raw(2))).collect();
+        let command = Command::TruncateFrozen { file: EntryId::from_raw(2), length: 0, cut: None, frozen };
+        world.apply(&Proposal::internal(UnixMs::default(), command)).reply
+    };
+    let mut world = World::with_attributes();
+    world.run_lines(&format!("level {PRECONDITIONS_LEVEL}; make file /f; add e2 0 1 1; add e2 1 1 1"));
+    world.run_lines("confirm c1 v1 100; confirm c2 v1 100; note c1 v1/1 67108864; note c2 v1/1 100");
+    world.run_lines("revoke c2 v1 1 1 1");
+    let before = world.line("look /f");
+    assert_eq!(empty_file(&mut world, &[2]), Err(Rejected::StillWritable { handle: ChunkHandle::default() }));
+    assert_eq!(world.line("look /f"), before);
+    assert_eq!(world.line("chunks e2"), "c1 x1, c2 x1");
+
+    world.run_lines("revoke c1 v1 1 1 1");
+    empty_file(&mut world, &[1, 2]).unwrap();
+    assert_eq!(world.line("chunks e2"), "");
+}
+
+#[test]
+fn last_chunk_is_watched_once_its_lease_is_confirmed() {
+    for (level, verb, watched) in [
+        (PRECONDITIONS_LEVEL, "grant", "[c1]"),
+        (PRECONDITIONS_LEVEL, "revoke", "[]"),
+        (PRECONDITIONS_LEVEL - 1, "grant", "[]"),
+    ] {
+        let mut world = World::with_attributes();
+        world.run_lines(&format!("level {level}; make file /f; add e2 0 1 1; confirm c1 v1 0"));
+        world.run_lines(&format!("finish c1 v1/1 70; {verb} c1 v1 1 1 1"));
+        assert_eq!(world.line("inexact"), "[]");
+        world.run_lines("confirm c1 v2 100");
+        assert_eq!(world.line("inexact"), watched, "version {level}, {verb}");
     }
 }

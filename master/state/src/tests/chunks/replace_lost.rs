@@ -4,6 +4,7 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, ServerId};
 use gfs_proto::time::UnixMs;
 
 use crate::lookup::read;
+use crate::schema::command::{PRECONDITIONS_LEVEL, RESTORE_CHECKS_LEVEL};
 use crate::tests::script::{World, path};
 use crate::{Applied, Command, Proposal, Rejected};
 
@@ -106,4 +107,16 @@ fn later_restart_hides_no_grant_since_the_restore() {
     assert_eq!(refused, Err(Rejected::Changed { entry: FILE }), "nor does an unconfirmed grant");
     let later_copy = ChunkHandle::from_raw(version.raw());
     assert_eq!(replace(&mut world, (2, later_copy), false), Ok(Applied::Done {}));
+}
+
+#[test]
+fn chunk_that_was_added_since_the_restore_is_not_cut_off() {
+    for level in PRECONDITIONS_LEVEL..=RESTORE_CHECKS_LEVEL {
+        let mut world = restored();
+        world.run_lines(&format!("level {level}; add e2 3 1,2 1"));
+        let before = file(&world);
+        let refused = replace(&mut world, (2, COPY), true);
+        assert_eq!(refused, Err(Rejected::Changed { entry: FILE }), "version {level}");
+        assert_eq!(file(&world), before);
+    }
 }
