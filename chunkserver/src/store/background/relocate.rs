@@ -176,6 +176,12 @@ impl Relocation {
             // The copy is durable with its record, so a power cut can't undo acknowledged mutations.
             Meta { has_unsynced_acks: false, ..state.meta.clone() }
         };
+        // Guard damaged_log_wins: the doubt about the replica's last mutations goes with it.
+        let has_doubts = |disk: &Disk| disk.may_have_lost_writes.load(Ordering::SeqCst);
+        if meta.commit_mark.is_none() && has_doubts(&self.from) && !has_doubts(&self.to) {
+            self.to.change_and_save_history(&[], |history| history.may_have_lost_writes = true)?;
+            self.to.may_have_lost_writes.store(true, Ordering::SeqCst);
+        }
         let version = meta.version;
         let options = self.copy.append_options();
         let bytes = meta.content.encoded_bytes() + SMALL_RECORD_BYTES + options.data.len();

@@ -433,7 +433,7 @@ fn start_disk(
         names_synced: Mutex::new(0),
         space_granted: AtomicU64::new(0),
         lacks_inodes: AtomicBool::new(false),
-        may_have_lost_writes: directory.history.may_have_lost_writes,
+        may_have_lost_writes: directory.history.may_have_lost_writes.into(),
         history: Mutex::new(directory.history),
         stamped_at: AtomicU64::new(recovered.next_sequence),
         lock: Mutex::new(Some(directory.lock)),

@@ -65,7 +65,7 @@ impl Store {
     /// primary brings that back.
     pub fn may_lack_last_mutations(&self, handle: ChunkHandle) -> bool {
         self.find(handle).is_ok_and(|(disk, chunk)| {
-            disk.may_have_lost_writes && chunk.replica_state().commit_mark.is_none()
+            disk.may_have_lost_writes.load(Ordering::SeqCst) && chunk.replica_state().commit_mark.is_none()
         })
     }
 

@@ -107,7 +107,7 @@ pub(crate) struct Disk {
     /// Held while the history file is written.
     pub(crate) history: Mutex<History>,
     /// As in the history, whose lock may be held for long.
-    pub(crate) may_have_lost_writes: bool,
+    pub(crate) may_have_lost_writes: AtomicBool,
     /// The log's next sequence number when the directory's stamp (the id that tells it from older copies) was last
     /// renewed. If the log is still at this number, no chunk has changed since, and no renewal is needed.
     pub(crate) stamped_at: AtomicU64,
