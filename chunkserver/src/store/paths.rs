@@ -17,3 +17,6 @@ pub(crate) fn pack_directory(directory: &Path) -> PathBuf {
 pub(crate) fn pack_path(directory: &Path, pack: u64) -> PathBuf {
     pack_directory(directory).join(format!("{pack:x}"))
 }
+
+/// The store ignores files with this extension.
+pub(crate) const KEPT_EXTENSION: &str = "kept";

@@ -48,7 +48,7 @@ impl MemoryFile {
         self.apply_change(offset + data.len(), |node, end| {
             let data = &data[..end.saturating_sub(offset).min(data.len())];
             if !data.is_empty() {
-                node.bad_sector.take_if(|bad| offset <= bad.start && bad.end <= offset + data.len());
+                node.bad_sectors.retain(|bad| bad.start < offset || offset + data.len() < bad.end);
                 Inode::write(&mut node.now, offset, data);
                 node.changes.push(Change::Write(offset, data.to_vec()));
             }
@@ -99,7 +99,7 @@ impl File for MemoryFile {
         self.with_node(|node| {
             let bytes = node.now.get(offset..).unwrap_or_default();
             let read = bytes.len().min(buffer.len());
-            if node.bad_sector.as_ref().is_some_and(|bad| bad.start < offset + read && offset < bad.end) {
+            if node.bad_sectors.iter().any(|bad| bad.start < offset + read && offset < bad.end) {
                 return Err(Errno::IO.into());
             }
             buffer[..read].copy_from_slice(&bytes[..read]);

@@ -15,8 +15,8 @@ pub(super) struct Inode {
     pub(super) opened: u64,
     /// A write to the disk failed and was not reported yet.
     pub(super) unwritten: bool,
-    /// Reads of these bytes fail until they are all overwritten at once.
-    pub(super) bad_sector: Option<std::ops::Range<usize>>,
+    /// Reads of each of these ranges fail until it is overwritten at once.
+    pub(super) bad_sectors: Vec<std::ops::Range<usize>>,
 }
 
 /// A change that is not durable yet.

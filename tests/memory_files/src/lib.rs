@@ -203,7 +203,7 @@ impl MemoryFiles {
         let node = machine.names.get(path).copied();
         if let Some(node) = node.and_then(|node| machine.nodes.get_mut(&node)) {
             let start = byte - byte % SECTOR_BYTES;
-            node.bad_sector = Some(start..node.now.len().min(start + SECTOR_BYTES));
+            node.bad_sectors.push(start..node.now.len().min(start + SECTOR_BYTES));
         }
     }
     /// Flips one bit of a file, in memory and on the disk.

@@ -9,4 +9,5 @@ pub(crate) mod open;
 pub(crate) mod recover;
 mod replayed_chunks;
 pub(crate) mod stamps;
+mod unreadable_log;
 pub(crate) mod volumes;

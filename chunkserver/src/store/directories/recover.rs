@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 
 use super::chunk_file_names::ChunkFileNames;
 use super::replayed_chunks::{ReplayedChunk, ReplayedChunks, SurvivedData};
+use super::unreadable_log::replace_unreadable_segments;
 use crate::store::disk::chunk::{LentBlocks, State};
 use crate::store::disk::chunk_table::{ChunkTable, Slot};
 use crate::store::disk::idle_chunk::IdleChunk;
@@ -35,15 +36,13 @@ use crate::store::formats::table::{self, LoadedTables, TableWriter, Tables};
 use crate::store::log::segment::{Replay, Segment, Segments, segment_name, segment_path};
 use crate::store::log::sizes::SegmentSizes;
 use crate::store::parallel::{SYNCS, for_each_in_parallel};
-use crate::store::paths::{chunk_directory, chunk_file_name, pack_directory, pack_path};
+use crate::store::paths::{KEPT_EXTENSION, chunk_directory, chunk_file_name, pack_directory, pack_path};
 use crate::store::types::error::{Error, Result, is_device_error, is_disk_full, with_retries};
 
 /// Maximum number of segments of a log, whichever release wrote it.
 const SEGMENTS_MAX: usize = 100;
 /// If more files fail, the fault is that of the disk.
 const FAILED_FILES_MAX: usize = 8;
-/// The store ignores files with this extension.
-const KEPT_EXTENSION: &str = "kept";
 
 /// A recovered disk, before its threads start.
 pub(crate) struct RecoveredDisk {
@@ -113,14 +112,14 @@ impl Recovery<'_> {
         let failed = |error| self.recovery_error(&error);
         let pack = |meta, last_sequence| IdleChunk::pack(&State { meta, last_sequence, ..State::default() });
         let loaded = table::load(self.files, self.directory, pack)?;
-        let found = self.open_segments().map_err(failed)?;
+        let mut found = self.open_segments().map_err(failed)?;
         let header = loaded.as_ref().map(|loaded| loaded.header.clone());
         let mut replay = None;
         let mut chunks = ReplayedChunks::default();
         if let Some(LoadedTables { header, chunks: known }) = loaded {
             chunks.unchanged = known;
             if !header.clean {
-                replay = Some(self.replay_log(found.clone(), &header, &mut chunks)?);
+                replay = Some(self.replay_log(&mut found, &header, &mut chunks)?);
             }
         }
         fault::try_at("store::recover::replayed").map_err(failed)?;
@@ -206,15 +205,24 @@ impl Recovery<'_> {
 
     fn replay_log(
         &self,
-        segments: Segments,
+        segments: &mut Segments,
         header: &TableHeader,
         chunks: &mut ReplayedChunks,
     ) -> Result<Replay> {
         let damaged =
             || Error::Damaged { disk: self.directory.display().to_string(), what: "the log".into() };
         let failed = |error| self.recovery_error(&error);
-        let mut replay =
-            Replay::scan(segments, self.segment_sizes, header.life, header.log_from).map_err(failed)?;
+        let scan = |segments: &Segments| {
+            Replay::scan(segments.clone(), self.segment_sizes, header.life, header.log_from)
+        };
+        let scanned = match scan(segments) {
+            Err(error) if is_device_error(&error) => {
+                replace_unreadable_segments(self.files, self.directory, segments, header.life)
+                    .and_then(|()| scan(segments))
+            }
+            scanned => scanned,
+        };
+        let mut replay = scanned.map_err(failed)?;
         if let Some(sequence) = replay.first_lost {
             tracing::error!(disk = %self.directory.display(), sequence, "damaged log found: a replica may lack its last writes. \
                 Other replicas repair it; check the disk, and run `gfs fsck`");

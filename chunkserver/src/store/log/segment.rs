@@ -21,10 +21,12 @@ const FILL_BYTES: usize = 256 << 10;
 /// Bytes that a replay reads ahead.
 const WINDOW_BYTES: u64 = 1 << 20;
 const SECTOR_BYTES: usize = 4096;
-/// With more unreadable sectors in a segment, the device is at fault, and may recover.
+/// With more unreadable sectors in a segment, the device may be at fault, and may recover.
 const BAD_SECTORS_MAX: usize = 8;
 /// How often a sector is read before it counts as bad.
 const SECTOR_ATTEMPTS: usize = 4;
+/// After this many bad sectors, [`Segment::readable_parts`] skips twice as far. So a segment of 64 MiB costs at most 161 bad sectors.
+const FAILURES_PER_DOUBLING: u32 = 16;
 
 /// The files of a log, by the numbers in their names.
 pub(crate) type Segments = BTreeMap<usize, Arc<Segment>>;
@@ -82,9 +84,43 @@ impl Segment {
             .and_then(|()| self.file.write_at(bytes, offset))
             .map_err(|error| Error::failed(&self.path, "writing the write-ahead log", &error))
     }
+    pub(crate) fn read_all(&self) -> io::Result<Vec<u8>> {
+        read_all(&*self.file)
+    }
+    /// The segment's bytes, with marks in place of bad sectors. A failing read can take seconds, so the more sectors have failed,
+    /// the more are skipped after a bad one. `check_device` fails if the disk can't read another file either.
+    pub(crate) fn readable_parts(
+        &self,
+        life: u64,
+        check_device: impl Fn() -> io::Result<()>,
+    ) -> io::Result<Vec<u8>> {
+        let read = |sector: &mut [u8], at| {
+            for _ in 0..2 {
+                if self.file.read_at(sector, at).is_ok() {
+                    return Ok(true);
+                }
+                check_device()?;
+            }
+            io::Result::Ok(false)
+        };
+        let mut bytes = vec![0; usize::try_from(self.bytes).map_err(io::Error::other)?];
+        let (mut failures, mut skips) = (0, 0_u64);
+        for (at, sector) in (0..).step_by(SECTOR_BYTES).zip(bytes.chunks_mut(SECTOR_BYTES)) {
+            if skips > 0 {
+                skips -= 1;
+            } else if read(sector, at)? {
+                continue;
+            } else {
+                skips = (1 << (failures / FAILURES_PER_DOUBLING)) - 1;
+                failures += 1;
+            }
+            mark_as_bad(sector, life);
+        }
+        Ok(bytes)
+    }
     /// Reads the whole segment. Bad sectors are overwritten, which makes a drive replace them. Their records then count as damaged.
-    fn read_and_replace_bad_sectors(&self) -> io::Result<Vec<u8>> {
-        let error = match read_all(&*self.file) {
+    fn read_and_replace_bad_sectors(&self, life: u64) -> io::Result<Vec<u8>> {
+        let error = match self.read_all() {
             Err(error) if is_medium_error(&error) => error,
             read => return read,
         };
@@ -109,8 +145,7 @@ impl Segment {
         self.file.read_at(&mut [0], good)?;
         for (at, sector) in unread {
             tracing::error!(path = %self.path.display(), at, "bad sector in the log: check the disk, and run `gfs fsck`");
-            // Zeros would look like the clean end of the log.
-            sector.fill(u8::MAX);
+            mark_as_bad(sector, life);
             self.file.write_at(sector, at)?;
         }
         Ok(bytes)
@@ -118,7 +153,7 @@ impl Segment {
     /// Whether zeros or an old record follow the log's newest record, which ends here. Anything else may be the damaged rest
     /// of a newer one.
     fn has_no_newer_record_at(&self, end: u64) -> io::Result<bool> {
-        let bytes = read_all(&*self.file)?;
+        let bytes = self.read_all()?;
         let rest = usize::try_from(end).ok().and_then(|at| bytes.get(at..)).unwrap_or_default();
         Ok(rest.iter().take(HEAD_BYTES).all(|byte| *byte == 0) || parse_part(rest).is_some())
     }
@@ -175,7 +210,7 @@ pub(crate) struct Replay {
     pub(crate) ends_clean: bool,
     /// The first record that was durable, but is damaged. Later records are replayed without it.
     pub(crate) first_lost: Option<u64>,
-    /// Whether there is such a record, or a file that the log has reached is missing or too short.
+    /// Whether there is such a record, a file that the log has reached is missing or too short, or a bad sector may have had the log's end.
     pub(crate) lacks_record: bool,
     /// Whether the log ends with a full file, and the next one is missing or too short. It may never have been made.
     pub(crate) lacks_next_file: bool,
@@ -194,8 +229,11 @@ impl Replay {
         let mut places = Vec::new();
         let mut durable = 0;
         let mut newest: Option<PartPosition> = None;
+        let mut has_bad_sector = false;
         for (index, segment) in &segments {
-            let bytes = segment.read_and_replace_bad_sectors()?;
+            let bytes = segment.read_and_replace_bad_sectors(life)?;
+            has_bad_sector |=
+                bytes.chunks(SECTOR_BYTES).any(|sector| sector.starts_with(&bad_sector_mark(life)));
             for_each_part(&bytes, life, |offset, head| {
                 let PartHead { sequence, part, last, length, .. } = head;
                 let place = PartPosition { sequence, part, last, segment: *index, offset, length };
@@ -220,7 +258,7 @@ impl Replay {
             && unfinished.map_or(Ok(false), |segment| segment.has_no_newer_record_at(end))?;
         let is_lost = |index| segments.get(&index).is_none_or(|it| it.bytes < sizes.bytes_of(index).into());
         Ok(Self {
-            lacks_record: first_lost.is_some() || (0..=last).any(is_lost),
+            lacks_record: first_lost.is_some() || (0..=last).any(is_lost) || (has_bad_sector && !ends_clean),
             lacks_next_file: unfinished.is_none() && last + 1 < sizes.count_max() && is_lost(last + 1),
             segments,
             places,
@@ -281,6 +319,15 @@ impl Replay {
         record.extend_from_slice(piece.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
+}
+
+/// Fills the place of a bad sector, where zeros would look like the clean end of the log. Later logs in the same file have another `life`.
+fn bad_sector_mark(life: u64) -> [u8; 16] {
+    (u128::from(life) << 64 | u128::from(u64::MAX)).to_le_bytes()
+}
+
+fn mark_as_bad(sector: &mut [u8], life: u64) {
+    sector.iter_mut().zip(bad_sector_mark(life).into_iter().cycle()).for_each(|(byte, mark)| *byte = mark);
 }
 
 /// Whether the error is one with which Linux reports a bad sector, or a wrong checksum of the file system.

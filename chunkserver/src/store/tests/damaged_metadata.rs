@@ -107,9 +107,11 @@ fn bad_sector_of_the_log_closes_no_disk_and_hides_no_loss() {
 #[test]
 fn passing_read_errors_cost_no_record_of_the_log() {
     let (original, _) = killed(|_| ());
-    let outage = || Fault::new(&[FileOperation::Read], Errno::IO).in_paths("/log-");
-    let bursts = (1..20).map(|failures| outage().times(failures));
-    for fault in bursts.chain((1..20).map(|calls| outage().one_in(calls))) {
+    let of_disk = || Fault::new(&[FileOperation::Read], Errno::IO);
+    let of_log = || of_disk().in_paths("/log-");
+    let bursts = (1..30).map(|failures| of_log().times(failures));
+    let flaky = (2..20).map(|calls| of_log().one_in(calls));
+    for fault in bursts.chain(flaky).chain((0..40).map(|calls| of_disk().after(calls))) {
         let memory = original.duplicate();
         let files: Arc<dyn Files> = Arc::new(memory.clone());
         memory.inject(fault.clone());
@@ -119,6 +121,72 @@ fn passing_read_errors_cost_no_record_of_the_log() {
         let store = open_in(&files, 3).unwrap();
         assert!((1..=CHUNKS).all(|chunk| is_whole(&store, chunk)), "{fault:?}");
     }
+}
+
+#[test]
+fn no_number_of_bad_sectors_in_the_log_closes_a_disk() {
+    let (original, _) = killed(|_| ());
+    let log = directory().join("log-00");
+    let bytes = original.file_content(&log).unwrap();
+    let (used, all) = (bytes.iter().rposition(|byte| *byte != 0).unwrap() / 4096 + 1, bytes.len() / 4096);
+    for (first, end) in (0..=used).flat_map(|first| [(first, first + 9), (first, all)]) {
+        let memory = original.duplicate();
+        let unknown = directory().join("chunks/0000000000000063-63");
+        memory.open(&unknown, files::Open::Create).unwrap();
+        (first..end).for_each(|sector| memory.break_sector(&log, sector * 4096));
+        let store = open_in(&(Arc::new(memory.clone()) as Arc<dyn Files>), 2).unwrap();
+        for chunk in (1..=CHUNKS).filter(|chunk| !is_whole(&store, *chunk)) {
+            let is_noticed =
+                store.state(handle(chunk)).is_err() || store.may_lack_last_mutations(handle(chunk));
+            assert!(is_noticed && first < used, "chunk {chunk}, sectors {first}..{end}");
+        }
+        let is_kept = |path: &PathBuf| {
+            path.extension() == Some("kept".as_ref()) && memory.file_content(path).unwrap() == bytes
+        };
+        assert!(memory.paths().iter().any(is_kept));
+        assert_eq!(memory.file_content(&unknown.with_extension("kept")).is_some(), first < used);
+    }
+}
+
+#[test]
+fn interrupted_replacement_of_a_log_file_loses_no_record() {
+    let (original, _) = killed(|_| ());
+    for changes in 0..200 {
+        let memory = original.duplicate();
+        (5..16).for_each(|sector| memory.break_sector(&directory().join("log-00"), sector * 4096));
+        let files: Arc<dyn Files> = Arc::new(memory.clone());
+        memory.die_after(changes);
+        drop(open_in(&files, 2));
+        memory.cut_power(&SeededRandom::new(changes));
+        let store = open_in(&files, 3).unwrap();
+        assert!((1..=CHUNKS).all(|chunk| is_whole(&store, chunk)), "{changes}");
+    }
+}
+
+#[test]
+fn outage_during_the_replacement_of_a_log_file_loses_no_record() {
+    let (original, _) = killed(|_| ());
+    for (calls, failures) in (0..120).flat_map(|calls| [(calls, 1), (calls, 1000)]) {
+        let memory = original.duplicate();
+        (5..16).for_each(|sector| memory.break_sector(&directory().join("log-00"), sector * 4096));
+        let files: Arc<dyn Files> = Arc::new(memory.clone());
+        memory.inject(Fault::new(&[FileOperation::Read], Errno::IO).after(calls).times(failures));
+        drop(open_in(&files, 2));
+        memory.end_faults();
+        memory.kill();
+        let store = open_in(&files, 3).unwrap();
+        assert!((1..=CHUNKS).all(|chunk| is_whole(&store, chunk)), "{failures} after {calls}");
+    }
+}
+
+#[test]
+fn bad_sector_at_the_end_of_the_log_flags_the_shortened_replica() {
+    let memory = killed_after_appends(&[100, 9_000], false);
+    let log = directory().join("log-00");
+    memory
+        .break_sector(&log, memory.file_content(&log).unwrap().iter().rposition(|byte| *byte != 0).unwrap());
+    // Without the flag, a chunk that has no other replica would be shorter without a report.
+    assert!(open_in(&(Arc::new(memory) as Arc<dyn Files>), 2).unwrap().state(handle(1)).unwrap().partial);
 }
 
 #[test]
@@ -148,6 +216,22 @@ fn damaged_log_is_remembered_wherever_the_next_start_ends() {
         memory.kill();
         assert!(open_in(&files, 3).unwrap().may_lack_last_mutations(handle(5)), "{changes}");
     }
+}
+
+#[test]
+fn damaged_log_is_remembered_on_the_disk_that_a_replica_moves_to() {
+    let (memory, files) = killed(|_| ());
+    damage_record(&memory, 3);
+    let open = |seed| {
+        let options = Options { add_directories: true, ..options() };
+        Store::open(&[directory(), "/new".into()], options, files.clone(), &SeededRandom::new(seed)).unwrap()
+    };
+    let store = open(2);
+    assert!(store.copy_to_disk(handle(1), 1).unwrap().unwrap().finish().unwrap());
+    assert!(store.may_lack_last_mutations(handle(1)));
+    store.close().unwrap();
+    drop(store);
+    assert!(open(3).may_lack_last_mutations(handle(1)));
 }
 
 #[test]
