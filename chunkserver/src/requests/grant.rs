@@ -281,6 +281,7 @@ pub(crate) fn inspect_replica(
             corrupt: !bad.corrupt.is_empty(),
             corrupt_blocks: bad.corrupt.count(),
             unreadable_blocks: bad.unreadable.count(),
+            corrupt_blocks_crc: crc32fast::hash(bad.corrupt.bitmap()),
             has_open_mutations: held.end.serial > Serial::default() && !replica.progress().is_all_committed(),
             may_have_overwrites: held.end.serial > Serial::default()
                 && replica.primary().is_none_or(|primary| primary.has_overwritten()),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use gfs_proto::Result;
+use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::{ChunkHandle, ClusterId, EntryId, Epoch, LogIndex, MasterId, ServerId, Term, Uuid};
 use gfs_proto::path::FilePath;
 use gfs_proto::size::ChunkBytes;
@@ -166,6 +167,20 @@ pub(super) struct Stage {
 
 pub(super) const CLUSTER: ClusterId = ClusterId::from_bytes([1; 16]);
 
+/// A report of replicas that have changed.
+fn changes(replicas: Vec<(ChunkHandle, ReportedReplica)>, sequence: u64) -> Report {
+    Report {
+        catches_up: false,
+        epoch: Epoch::from_raw(1),
+        sequence,
+        full: None,
+        replicas,
+        bad_blocks: Vec::new(),
+        footprints: Default::default(),
+        removed: Vec::new(),
+    }
+}
+
 impl Stage {
     /// Starts a leader and `count` live chunkservers.
     pub(super) fn new(count: u64) -> Self {
@@ -210,18 +225,8 @@ impl Stage {
 
     pub(super) fn register(&self, raw: u64) {
         let server = self.register_without_report(raw);
-        let (epoch, part) = (Epoch::from_raw(1), ReportPart { first: true, last: true });
-        let report = Report {
-            catches_up: false,
-            epoch,
-            sequence: 1,
-            full: Some(part),
-            replicas: Vec::new(),
-            bad_blocks: Vec::new(),
-            footprints: Default::default(),
-            removed: Vec::new(),
-        };
-        self.soft.with(|cluster, view, now| assert!(cluster.add_report(server, &report, view, now)));
+        let full = Some(ReportPart { first: true, last: true });
+        self.add_report(server.raw(), &Report { full, ..changes(Vec::new(), 1) });
         self.heartbeat(raw);
     }
 
@@ -345,6 +350,18 @@ impl Stage {
         self.reports_all(raw, vec![(handle, held)], Vec::new(), sequence);
     }
 
+    /// The second report of a server, with one damaged replica.
+    pub(super) fn reports_bad_blocks(
+        &self,
+        raw: u64,
+        handle: ChunkHandle,
+        held: ReportedReplica,
+        bad: BadBlocks,
+    ) {
+        let report = Report { bad_blocks: vec![(handle, bad)], ..changes(vec![(handle, held)], 2) };
+        self.add_report(raw, &report);
+    }
+
     /// A server reports what has changed.
     pub(super) fn reports_all(
         &self,
@@ -353,18 +370,12 @@ impl Stage {
         removed: Vec<ChunkHandle>,
         sequence: u64,
     ) {
-        let report = Report {
-            catches_up: false,
-            epoch: Epoch::from_raw(1),
-            sequence,
-            full: None,
-            replicas,
-            bad_blocks: Vec::new(),
-            footprints: Default::default(),
-            removed,
-        };
+        self.add_report(raw, &Report { removed, ..changes(replicas, sequence) });
+    }
+
+    fn add_report(&self, raw: u64, report: &Report) {
         let server = ServerId::from_raw(raw);
-        assert!(self.soft.with(|cluster, view, now| cluster.add_report(server, &report, view, now)));
+        assert!(self.soft.with(|cluster, view, now| cluster.add_report(server, report, view, now)));
     }
 
     /// Background work that has done nothing yet.

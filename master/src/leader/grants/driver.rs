@@ -6,8 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_plan::grant_members::ChosenMembers;
-use gfs_plan::health::ReplicaState;
-use gfs_proto::blocks::BlockSet;
 use gfs_proto::cache::BoundedCache;
 use gfs_proto::coding::ShardHandle;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
@@ -17,7 +15,7 @@ use gfs_raft::reports::cluster_version::BEFORE_FILES;
 use gfs_state::chunks::write_tracking;
 use gfs_state::lookup::read;
 use gfs_state::schema::command::PRECONDITIONS_LEVEL;
-use gfs_state::{Chunk, CodedForm, Command, PendingGrant, Point, Rejected};
+use gfs_state::{Chunk, Command, PendingGrant, Point, Rejected};
 use parking_lot::Mutex;
 
 use super::earlier_readers::EarlierReaders;
@@ -25,12 +23,13 @@ use super::fence::wait_for_exclusions;
 use super::forms::tracking::FormChanges;
 use super::forms::{PlacedShard, WantedForm};
 use super::freeze::FreezeGates;
+use super::left_out::{LeftOut, LeftOutMembers, decoded_form, is_accepted, may_empty_current_replica};
 use super::lone_member::{UndecidedWrites, may_lack_writes};
 use super::older_replicas::OlderReplicas;
 use super::options::{AvailableServers, GrantOptions, plan_grant};
 use super::restored_forms::command_for_newest_content;
 use super::step_batches::StepBatches;
-use crate::cluster::{NewReplicas, Reign, corrupt_in_all};
+use crate::cluster::{NewReplicas, Reign};
 use crate::leader::shared::cluster_version::check_cluster_version;
 use crate::leader::shared::context::Context;
 
@@ -83,15 +82,6 @@ pub(super) struct AdoptedContent {
     pub(super) length: u32,
 }
 
-/// The confirmed members that a grant leaves out, and that may have current replicas.
-#[derive(Default)]
-struct LeftOut {
-    may_have_blocks: bool,
-    is_any_alive: bool,
-    /// The blocks that are corrupt in all of them.
-    lost_blocks: BlockSet,
-}
-
 impl From<Error> for Setback {
     fn from(error: Error) -> Self {
         Self::End(error)
@@ -101,11 +91,6 @@ impl From<Rejected> for Setback {
     fn from(rejected: Rejected) -> Self {
         Self::End(rejected.into())
     }
-}
-
-/// The shards from which the members of a pending grant of replicas have decoded their content, if they have.
-fn decoded_form(chunk: &Chunk) -> Option<&CodedForm> {
-    chunk.coded().filter(|_| chunk.history.restored_content.is_none())
 }
 
 pub(crate) struct GrantDriver {
@@ -383,12 +368,18 @@ impl GrantDriver {
         let is_base = |server: &ServerId| pending.fresh || pending.base.contains(server);
         let (base, joiners): (Vec<ServerId>, Vec<ServerId>) =
             pending.members.iter().partition(|at| is_base(at));
-        let points = self.store_version_on(reign, chunk, pending, readers, &base).await?;
+        let replies = self.store_version_on(reign, chunk, pending, readers, &base).await?;
+        self.check_base_needs_no_other(reign, chunk, pending, &replies).await?;
+        let point_of = |it: &pb::StoreVersionReply| Point {
+            version: ChunkVersion::from_raw(it.adopted),
+            serial: it.serial,
+        };
+        let points: Vec<Point> = replies.iter().map(point_of).collect();
         self.older.record_base(chunk.handle, pending.version, &points);
         self.store_version_on(reign, chunk, pending, readers, &joiners).await.map(drop)
     }
 
-    /// Grant step 2 for some members: tells them in parallel to store the version. Returns the points of their replicas.
+    /// Grant step 2 for some members: tells them in parallel to store the version. Returns their answers.
     async fn store_version_on(
         &self,
         reign: &Reign,
@@ -396,7 +387,7 @@ impl GrantDriver {
         pending: &PendingGrant,
         readers: EarlierReaders,
         servers: &[ServerId],
-    ) -> Result<Vec<Point>, Setback> {
+    ) -> Result<Vec<pb::StoreVersionReply>, Setback> {
         if servers.is_empty() {
             return Ok(Vec::new());
         }
@@ -446,13 +437,7 @@ impl GrantDriver {
                 .context
                 .soft
                 .with(|cluster, _, now| cluster.servers.has_only_restored_replicas(chunk, now));
-        if let ([server], [Ok(reply)]) = (servers, &replies[..])
-            && pending.base == [*server]
-            && accepted.is_none()
-        {
-            self.check_lone_base(chunk, pending, reply)?;
-        }
-        let (mut points, mut failed) = (Vec::new(), Vec::new());
+        let (mut stored, mut failed) = (Vec::new(), Vec::new());
         for (server, reply) in servers.iter().zip(replies) {
             match reply {
                 Ok(reply) if reply.version > pending.version.raw() => {
@@ -469,10 +454,7 @@ impl GrantDriver {
                     failed.push((*server, Error::NotValidated { handle: chunk.handle, damaged: false }));
                 }
                 // Guard version_not_durable: only a member that has stored the version counts.
-                Ok(reply) if reply.version == pending.version.raw() => {
-                    points
-                        .push(Point { version: ChunkVersion::from_raw(reply.adopted), serial: reply.serial });
-                }
+                Ok(reply) if reply.version == pending.version.raw() => stored.push(reply),
                 Ok(_) => failed.push((
                     *server,
                     Error::internal(
@@ -482,24 +464,48 @@ impl GrantDriver {
                 Err(error) => failed.push((*server, self.suspect_if_unusable(*server, error)?)),
             }
         }
-        if failed.is_empty() { Ok(points) } else { Err(Setback::Members(failed)) }
+        if failed.is_empty() { Ok(stored) } else { Err(Setback::Members(failed)) }
     }
 
-    /// Guard damaged_log_wins: a replica that may have lost acknowledged mutations is no base by itself while others may return.
-    fn check_lone_base(
+    /// Refuses a base whose replicas may all lack data, while another confirmed member may have that data.
+    async fn check_base_needs_no_other(
         &self,
+        reign: &Reign,
         chunk: &Chunk,
         pending: &PendingGrant,
-        reply: &pb::StoreVersionReply,
+        base: &[pb::StoreVersionReply],
     ) -> Result<(), Setback> {
-        if decoded_form(chunk).is_some() || !may_lack_writes(&*self.context.log.view(), chunk, reply)? {
+        let is_suspect = |it: &pb::StoreVersionReply| it.partial || it.doubted_length.is_some();
+        if pending.fresh
+            || !base.iter().all(is_suspect)
+            || decoded_form(chunk).is_some()
+            || is_accepted(&self.context, chunk, pending)?
+        {
             return Ok(());
         }
-        match self.left_out_members(chunk, pending)? {
-            LeftOut { is_any_alive: true, .. } => Err(Setback::LacksBlocks(pending.version)),
-            LeftOut { may_have_blocks: true, .. } => Err(Error::NoReplica { handle: chunk.handle }.into()),
-            LeftOut { .. } => Ok(()),
+        let (mut has_doubted, mut has_complete) = (false, false);
+        for reply in base {
+            let is_doubted = may_lack_writes(&*self.context.log.view(), chunk, reply)?;
+            has_doubted |= is_doubted;
+            has_complete |= !is_doubted && !reply.restored;
         }
+        // Guard damaged_log_wins: replicas that may have lost acknowledged mutations are no base by themselves while others may return.
+        let may_lack_writes = has_doubted && !has_complete;
+        if may_lack_writes {
+            match LeftOutMembers::find(&self.context, chunk, pending)?.ask(&self.context, reign, chunk).await
+            {
+                LeftOut { is_any_alive: true, .. } => return Err(Setback::LacksBlocks(pending.version)),
+                LeftOut { may_have_blocks: true, .. } => {
+                    return Err(Error::NoReplica { handle: chunk.handle }.into());
+                }
+                LeftOut { .. } => {}
+            }
+        }
+        let may_lack_data = may_lack_writes || base.iter().all(|it| it.only_damaged);
+        if may_lack_data && may_empty_current_replica(&self.context, reign, chunk, pending).await {
+            return Err(Setback::LacksBlocks(pending.version));
+        }
+        Ok(())
     }
 
     /// Grant steps 3 and 4: the primary answers when every member has adopted the content.
@@ -509,25 +515,16 @@ impl GrantDriver {
         chunk: &Chunk,
         pending: &PendingGrant,
     ) -> Result<AdoptedContent, Setback> {
-        // Guard alone_unverified: if the base has only one member, that member must verify its checksums first, because
-        // after the confirm the other replicas no longer count (docs/develop/decisions/0021).
-        let alone = pending.base.len() == 1 && chunk.members.len() > 1;
-        let LeftOut { may_have_blocks, is_any_alive, lost_blocks } = self.left_out_members(chunk, pending)?;
-        let request = pb::ReconcileRequest {
-            head: None,
-            handle: chunk.handle.raw(),
-            version: pending.version.raw(),
-            // Guard left_out_unverified: so must the primary, if a live member could still supply its bad blocks.
-            verify: alone || is_any_alive,
-            allows_gaps: !may_have_blocks,
-            lost_blocks: lost_blocks.bitmap().to_vec().into(),
-            // No limit: a writer may begin to wait for any grant. Repairs prefetch at the repair rate, and begin at that pace.
-            copy_bytes_per_second: 0,
-        };
-        let answer = tokio::select! {
-            answer = self.context.servers.reconcile(reign, pending.primary, request) => answer,
-            () = self.context.servers.wait_until_silent(pending.primary) => Err(Error::unavailable("the chunkserver with the chunk's primary replica has stopped sending heartbeats")),
-        };
+        let members = LeftOutMembers::find(&self.context, chunk, pending)?;
+        let mut left_out = members.without_asking();
+        let mut answer = self.order_reconciliation(reign, chunk, pending, &left_out).await;
+        // The base lacks a block, which is rare. Only now does it matter what the others have.
+        if matches!(answer, Err(Error::Corrupt { .. })) {
+            left_out = members.ask(&self.context, reign, chunk).await;
+            if !left_out.may_have_blocks || !left_out.lost_blocks.is_empty() {
+                answer = self.order_reconciliation(reign, chunk, pending, &left_out).await;
+            }
+        }
         match answer {
             Ok(reply) => Ok(AdoptedContent {
                 sources: self.older.record_sources(chunk.handle, pending.version, &reply),
@@ -535,7 +532,7 @@ impl GrantDriver {
             }),
             // Guard late_activation: the primary restarted, and this version can't make it the primary again.
             Err(error @ Error::NotPrimary { .. }) => Err(Setback::Restarted(error)),
-            Err(Error::Corrupt { .. }) if is_any_alive => Err(Setback::LacksBlocks(pending.version)),
+            Err(Error::Corrupt { .. }) if left_out.is_any_alive => Err(Setback::LacksBlocks(pending.version)),
             // The shards still have the content, and must not wait for the disk of a new replica.
             Err(Error::Unreadable { .. }) if decoded_form(chunk).is_some() => {
                 Err(Setback::LacksBlocks(pending.version))
@@ -548,27 +545,31 @@ impl GrantDriver {
         }
     }
 
-    fn left_out_members(&self, chunk: &Chunk, pending: &PendingGrant) -> Result<LeftOut> {
-        // The shards stop counting at the confirm, so the decoded replicas must have every block.
-        if decoded_form(chunk).is_some() {
-            return Ok(LeftOut { may_have_blocks: true, is_any_alive: true, ..LeftOut::default() });
+    async fn order_reconciliation(
+        &self,
+        reign: &Reign,
+        chunk: &Chunk,
+        pending: &PendingGrant,
+        left_out: &LeftOut,
+    ) -> Result<pb::ReconcileReply> {
+        // Guard alone_unverified: if the base has only one member, that member must verify its checksums first, because
+        // after the confirm the other replicas no longer count (docs/develop/decisions/0021).
+        let alone = pending.base.len() == 1 && chunk.members.len() > 1;
+        let request = pb::ReconcileRequest {
+            head: None,
+            handle: chunk.handle.raw(),
+            version: pending.version.raw(),
+            // Guard left_out_unverified: so must the primary, if a live member could still supply its bad blocks.
+            verify: alone || left_out.is_any_alive,
+            allows_gaps: !left_out.may_have_blocks,
+            lost_blocks: left_out.lost_blocks.bitmap().to_vec().into(),
+            // No limit: a writer may begin to wait for any grant. Repairs prefetch at the repair rate, and begin at that pace.
+            copy_bytes_per_second: 0,
+        };
+        tokio::select! {
+            answer = self.context.servers.reconcile(reign, pending.primary, request) => answer,
+            () = self.context.servers.wait_until_silent(pending.primary) => Err(Error::unavailable("the chunkserver with the chunk's primary replica has stopped sending heartbeats")),
         }
-        let is_left_out = |server: &ServerId| !pending.members.contains(server);
-        if !chunk.members.iter().any(is_left_out) {
-            return Ok(LeftOut::default());
-        }
-        let accepted = read::accepted_replica(&*self.context.log.view(), chunk.handle)?;
-        // An operator has given up the other members.
-        if accepted.is_some_and(|it| it.version == pending.version) {
-            return Ok(LeftOut::default());
-        }
-        let replicas = self.context.soft.with(|cluster, view, now| cluster.known_replicas(chunk, view, now));
-        let with_blocks = || replicas.iter().filter(|it| it.may_have_blocks() && is_left_out(&it.server));
-        Ok(LeftOut {
-            may_have_blocks: with_blocks().next().is_some(),
-            is_any_alive: with_blocks().any(|it| it.state != ReplicaState::Away),
-            lost_blocks: corrupt_in_all(with_blocks()),
-        })
     }
 
     /// Grant step 5: commits the confirm.

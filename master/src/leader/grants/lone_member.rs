@@ -8,7 +8,7 @@ use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, pb};
 use gfs_state::chunks::write_tracking;
 use gfs_state::lookup::read;
-use gfs_state::{Chunk, Rejected, View};
+use gfs_state::{Chunk, Point, Rejected, View};
 use parking_lot::Mutex;
 
 use super::driver::Setback;
@@ -95,7 +95,16 @@ pub(super) fn may_lack_writes(view: &dyn View, chunk: &Chunk, reply: &pb::StoreV
     let Some(length) = reply.doubted_length.filter(|_| reply.adopted <= chunk.confirmed.raw()) else {
         return Ok(false);
     };
-    if reply.adopted < chunk.confirmed.raw() || write_tracking::index_of_watched(view, chunk)?.is_some() {
+    let is_at = |point: &Point| point.version.raw() == reply.adopted && point.serial <= reply.serial;
+    if read::older_points(view, chunk.handle)?.iter().any(is_at) {
+        return Ok(false);
+    }
+    Ok(reply.adopted < chunk.confirmed.raw() || may_have_later_writes(view, chunk, length)?)
+}
+
+/// Whether the chunk may have got writes at its confirmed version after a replica had this length.
+pub(super) fn may_have_later_writes(view: &dyn View, chunk: &Chunk, length: u32) -> Result<bool> {
+    if write_tracking::index_of_watched(view, chunk)?.is_some() {
         return Ok(true);
     }
     // Overwritten chunks got a new version when their watch ended. The others have only grown.

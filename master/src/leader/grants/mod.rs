@@ -9,6 +9,7 @@ pub(crate) mod earlier_readers;
 pub(crate) mod fence;
 pub(crate) mod forms;
 pub(crate) mod freeze;
+mod left_out;
 mod lone_member;
 pub(crate) mod older_replicas;
 pub(crate) mod options;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use gfs_plan::grant_members::WantedMembers;
 use gfs_proto::cache::BoundedCache;
-use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId, Uuid};
 use gfs_proto::time::Moment;
 use gfs_proto::{Result, pb};
 use gfs_raft::reports::cluster_version::BEFORE_FILES;
@@ -16,6 +16,7 @@ use gfs_state::lookup::read;
 use gfs_state::{Chunk, Point, View};
 use parking_lot::Mutex;
 
+use super::lone_member::may_have_later_writes;
 use super::options::GrantOptions;
 use crate::cluster::{Cluster, Reign};
 use crate::leader::shared::chunkserver_calls::has_content;
@@ -128,6 +129,18 @@ impl OlderReplicas {
         });
         let servers: Vec<ServerId> = candidates.iter().map(|(server, _)| *server).collect();
         let replies = self.context.servers.inspect_replicas(reign, chunk.handle, &servers).await;
+        // Guard copy_left_behind: a replica that moves to another disk stays on the old one if that disk fails. Only the new one gets
+        // later mutations.
+        let confirmed = replies.iter().flatten().filter(|it| it.adopted == chunk.confirmed.raw());
+        let most_mutations = confirmed.map(|it| it.serial).max();
+        let is_latest = |heir: ServerId, replica: &pb::InspectReplicaReply| {
+            Some(replica.serial) == most_mutations
+                && (self
+                    .context
+                    .soft
+                    .with(|cluster, view, now| sees_all_disks_beside(cluster, view, chunk, heir, now))
+                    || may_have_later_writes(&*self.context.log.view(), chunk, replica.length) == Ok(false))
+        };
         let mut replies = replies.into_iter();
         candidates.retain(|(server, _)| {
             replies.next().and_then(Result::ok).is_some_and(|replica| {
@@ -138,7 +151,8 @@ impl OlderReplicas {
                 // mutations.
                 let is_in_base = chunk.pending.as_ref().is_some_and(|pending| pending.base.contains(server));
                 let was_in_use = replica.serial > 0 || !points.is_empty() || is_unwritten || is_in_base;
-                was_a_members && was_in_use && heirs.contains(server) || has_all_acknowledged_data(chunk, &points, &replica)
+                was_a_members && was_in_use && heirs.contains(server) && is_latest(*server, &replica)
+                    || has_all_acknowledged_data(chunk, &points, &replica)
             })
         });
         Ok(candidates)
@@ -152,19 +166,42 @@ pub(crate) fn heirs_of_members(
     chunk: &Chunk,
     now: Moment,
 ) -> Vec<ServerId> {
-    let directories = |server: ServerId| {
-        let known = read::server_directories(view, server).ok().flatten();
-        known.into_iter().flat_map(|known| known.directories).map(|directory| directory.uuid)
-    };
     let is_heir = |server: &ServerId| {
         let replica = cluster.server(*server).and_then(|known| known.replicas.get(chunk.handle));
         replica.is_some_and(|replica| replica.version >= chunk.confirmed) && {
-            let own: BTreeSet<_> = directories(*server).collect();
-            chunk.members.iter().flat_map(|member| directories(*member)).any(|uuid| own.contains(&uuid))
+            let own = directories_of(view, *server);
+            chunk.members.iter().any(|member| !directories_of(view, *member).is_disjoint(&own))
         }
     };
     let holders = cluster.non_members_with_whole_replica(chunk, &BTreeSet::new(), now);
     holders.into_iter().map(|(server, _)| server).filter(is_heir).collect()
+}
+
+/// Whether all disks of the members from which `heir` has got one are in servers that have reported. An operator may have given them up instead.
+fn sees_all_disks_beside(
+    cluster: &Cluster,
+    view: &dyn View,
+    chunk: &Chunk,
+    heir: ServerId,
+    now: Moment,
+) -> bool {
+    let own = directories_of(view, heir);
+    let of_members = chunk.members.iter().map(|member| directories_of(view, *member));
+    let mut unseen: BTreeSet<Uuid> = of_members.filter(|disks| !disks.is_disjoint(&own)).flatten().collect();
+    for row in read::servers(view).unwrap_or_default() {
+        let has_reported =
+            cluster.server(row.server).is_some_and(|it| it.is_alive(now) && it.has_full_report());
+        if has_reported || row.is_forgotten() {
+            unseen = &unseen - &directories_of(view, row.server);
+        }
+    }
+    unseen.is_empty()
+}
+
+/// The data directories that a server has or has had.
+fn directories_of(view: &dyn View, server: ServerId) -> BTreeSet<Uuid> {
+    let known = read::server_directories(view, server).ok().flatten();
+    known.into_iter().flat_map(|known| known.directories).map(|directory| directory.uuid).collect()
 }
 
 /// Whether a replica has everything that was ever acknowledged or read.

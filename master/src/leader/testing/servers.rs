@@ -62,6 +62,10 @@ pub(in crate::leader) struct Servers {
     /// Number of mutations of each chunk at its present version.
     mutations: Mutex<BTreeMap<u64, u64>>,
     overwritten: Mutex<BTreeSet<u64>>,
+    /// Servers on which block 0 of each replica is corrupt.
+    corrupt: Mutex<BTreeSet<u64>>,
+    /// Servers whose replicas may lack their last mutations.
+    damaged_logs: Mutex<BTreeSet<u64>>,
     /// Copies, each with the file for which it was made.
     pub(super) copies: Mutex<BTreeMap<u64, EntryId>>,
     /// By chunk and server: the last version for which the server was told to refuse readers of earlier ones.
@@ -103,6 +107,28 @@ impl Servers {
     pub(in crate::leader) fn overwrite(&self, handle: ChunkHandle) {
         self.write(handle);
         self.overwritten.lock().insert(handle.raw());
+    }
+    pub(in crate::leader) fn corrupt_first_block(&self, server: u64) {
+        self.corrupt.lock().insert(server);
+    }
+    pub(in crate::leader) fn damage_log(&self, server: u64) {
+        self.damaged_logs.lock().insert(server);
+    }
+    pub(in crate::leader) fn move_replicas(&self, from: u64, to: u64) {
+        let mut stored = self.stored.lock();
+        *stored = stored
+            .iter()
+            .map(|&(chunk, version, at)| (chunk, version, if at == from { to } else { at }))
+            .collect();
+    }
+    pub(in crate::leader) fn forget_versions_after(&self, server: u64, version: u64) {
+        self.stored.lock().retain(|(_, stored, holder)| *holder != server || *stored <= version);
+    }
+    /// Whether block 0 is corrupt on all servers that have stored this version.
+    fn has_gap(&self, handle: u64, version: u64) -> bool {
+        let (stored, corrupt) = (self.stored.lock(), self.corrupt.lock());
+        let mut members = stored.range((handle, version, 0)..(handle, version + 1, 0));
+        !corrupt.is_empty() && members.all(|(_, _, server)| corrupt.contains(server))
     }
     /// Gives a server a copy that was made as the first chunk of a file.
     pub(in crate::leader) fn copy_for(&self, copy: ChunkHandle, server: u64, file: EntryId) {
@@ -201,7 +227,17 @@ impl Orders for Servers {
             let partial = lost || (!is_base && !request.fresh);
             let version = if mood == Mood::Behind { request.version - 1 } else { request.version };
             let adopted = self.version_before(target.server, request.handle, request.version);
-            Ok(pb::StoreVersionReply { version, partial, epoch: 1, adopted, ..Default::default() })
+            let only_damaged = !partial && self.corrupt.lock().contains(&target.server.raw());
+            let is_doubted = self.damaged_logs.lock().contains(&target.server.raw());
+            Ok(pb::StoreVersionReply {
+                version,
+                partial: partial || only_damaged,
+                only_damaged,
+                doubted_length: is_doubted.then(|| length_on(target.server)),
+                epoch: 1,
+                adopted,
+                ..Default::default()
+            })
         })
     }
     fn reconcile(
@@ -233,6 +269,12 @@ impl Orders for Servers {
             }
             if self.lost_role.lock().contains(&(request.handle, request.version)) {
                 return Err(not_primary(request.handle, request.version));
+            }
+            if self.has_gap(request.handle, request.version)
+                && !request.allows_gaps
+                && request.lost_blocks.is_empty()
+            {
+                return Err(Error::Corrupt { handle: ChunkHandle::from_raw(request.handle), block: 0 });
             }
             let verified = if request.verify { ", verified" } else { "" };
             self.record(format!("{}: reconcile v{}{verified}", target.server, request.version));
@@ -322,7 +364,10 @@ impl Orders for Servers {
             let version = self.stored.lock().iter().filter(of_it).map(|(_, version, _)| *version).max();
             let adopted = if mood == Mood::Emptied { 0 } else { version.unwrap_or_default() };
             let length = length_on(target.server);
+            let is_corrupt = self.corrupt.lock().contains(&target.server.raw());
             Ok(pb::InspectReplicaReply {
+                corrupt_blocks: is_corrupt.into(),
+                corrupt_blocks_crc: crc32fast::hash(if is_corrupt { &[1] } else { &[] }),
                 present: version.is_some(),
                 version: version.unwrap_or_default(),
                 adopted,

@@ -6,5 +6,6 @@ pub(crate) mod exclusion;
 pub(crate) mod failed_attempts;
 pub(crate) mod forms;
 pub(crate) mod interrupted;
+pub(crate) mod left_out;
 pub(crate) mod older_replicas;
 pub(crate) mod restored_forms;

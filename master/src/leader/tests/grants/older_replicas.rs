@@ -1,10 +1,10 @@
 //! Replicas that a grant has left out stay current until a client gets a lease (docs/develop/protocol.md, Older
 //! replicas).
 
-use gfs_proto::id::ChunkIndex;
+use gfs_proto::id::{ChunkIndex, Uuid};
 use gfs_proto::pb;
 use gfs_state::lookup::read;
-use gfs_state::{Chunk, Point};
+use gfs_state::{Chunk, DataDirectory, Point, ServerDirectories};
 
 use crate::leader::grants::older_replicas::has_all_acknowledged_data;
 use crate::leader::grants::options::{AvailableServers, plan_grant};
@@ -44,6 +44,37 @@ async fn repair(stage: &Stage) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn moved_disk_waits_for_the_other_disks_of_its_server() {
+    // Guard copy_left_behind.
+    let stage = Stage::new(5);
+    let give_disks = |raw, disks: &[u8]| {
+        let directory = |disk: &u8| {
+            let uuid = Uuid::from_bytes([*disk; 16]);
+            DataDirectory { uuid, stamp: uuid, path: format!("/{disk}"), own_disk: true }
+        };
+        let directories =
+            ServerDirectories { boot: [0; 16], directories: disks.iter().map(directory).collect() };
+        stage.propose(Command::NoteDirectories { server: server(raw), directories }).unwrap();
+    };
+    let handle = reported_chunk(&stage).await;
+    stage.servers.write(handle);
+    give_disks(1, &[1, 2]);
+    set(&stage, Mood::Dead, &[1, 2, 3]);
+    give_disks(4, &[1]);
+    stage.servers.move_replicas(1, 4);
+    stage.reports(4, handle, WHOLE, 2);
+    let is_used = async || {
+        stage.pass(Duration::from_secs(4)).await;
+        let grant = stage.parts.grants.run_or_await_grant(&stage.reign, handle, GrantOptions::read_only());
+        drop(stage.during(grant).await);
+        stage.chunk(handle).members.contains(&server(4))
+    };
+    assert!(!is_used().await, "disk 2 may have a newer copy");
+    give_disks(5, &[2]);
+    assert!(is_used().await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn older_replicas_replace_a_lost_last_member() {
     let stage = Stage::new(3);
     let handle = reported_chunk(&stage).await;
@@ -55,6 +86,8 @@ async fn older_replicas_replace_a_lost_last_member() {
     // The third server is lost, and the other two are back with the replicas that they had.
     set(&stage, Mood::Dead, &[3]);
     set(&stage, Mood::Well, &[1, 2]);
+    // The number of their mutations shows that their logs have lost none.
+    [1, 2].into_iter().for_each(|raw| stage.servers.damage_log(raw));
     repair(&stage).await;
     assert_eq!(stage.chunk(handle).members, [server(1), server(2)]);
 }
