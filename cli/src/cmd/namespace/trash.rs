@@ -1,8 +1,10 @@
 //! `gfs trash list` and `gfs trash empty`, and finding a file in the trash.
 
+use std::path::Path;
+
 use anyhow::Result;
-use futures::TryStreamExt;
-use gfs_client::fs::{At, Error, File, Kind, Trashed, VersionId};
+use futures::{StreamExt, TryStreamExt};
+use gfs_client::fs::{At, Error, File, Kind, Trashed, VersionId, Volume};
 use gfs_proto::text::{escape_controls, shell_quote};
 
 use crate::args::{TrashEmpty, TrashList};
@@ -36,7 +38,13 @@ pub(super) async fn find_in_trash(session: &Session, path: &str, id: Option<u64>
     let Some(id) = id else { return Ok(session.fs.trash(path).newest().await?) };
     // The path may lead through links, so only the last names can be compared.
     let has_name = |trashed: &Trashed| trashed.path.rsplit('/').next() == path.rsplit('/').next();
-    let mut trash = session.fs.trash(path).stream();
+    // What was deleted before its directory became a volume is in the trash of the group above.
+    let is_inside = |volume: &Volume| Path::new(path).starts_with(&volume.path);
+    let volume = session.fs.known_volumes().into_iter().find(is_inside);
+    let above = volume.as_ref().and_then(|volume| Path::new(&volume.path).parent()?.to_str());
+    let earlier = futures::stream::iter(above).flat_map(|above| session.fs.trash(above).stream());
+    let earlier = earlier.try_filter(|trashed| std::future::ready(trashed.path == path));
+    let mut trash = session.fs.trash(path).stream().chain(earlier);
     while let Some(trashed) = trash.try_next().await? {
         if trashed.entry.id.raw() == id && has_name(&trashed) {
             return Ok(Some(trashed));

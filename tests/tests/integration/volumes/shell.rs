@@ -29,6 +29,26 @@ async fn start(shape: Shape) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn files_deleted_before_a_volume_can_be_restored_beside_it() {
+    let mut cluster = Cluster::start(Shape::default()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    fs.create_dir("/data/photos/wild").parents().await.unwrap();
+    fs.write("/data/photos/cat", "meow").await.unwrap();
+    fs.write("/data/photos/wild/fox", "yip").await.unwrap();
+    printed(&run(&cluster, "rm -r /data/photos/*"));
+    cluster.add_volume("/data/photos", 1).await.unwrap();
+    let ok = |line: &str| printed(&run(&cluster, line));
+
+    let trash = json_lines(&run(&cluster, "--json trash list /data"));
+    assert_eq!(trash.len(), 2);
+    for entry in trash {
+        let path = entry["path"].as_str().unwrap();
+        ok(&format!("undelete {path} --id {} --to {}", entry["id"], path.replace("/photos", "")));
+    }
+    assert_eq!(ok("cat /data/cat /data/wild/fox"), "meowyip");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn file_commands_see_one_tree() {
     let mut cluster = start(Shape::default()).await;
     let ok = |line: &str| printed(&run(&cluster, line));
