@@ -16,7 +16,7 @@ use rand::{Rng, RngCore, SeedableRng};
 use tokio::time::sleep;
 
 const FILES_PER_DIRECTORY: usize = 4;
-/// One chunk, long enough for shards to save space.
+/// One chunk, long enough for shards to save space. With smaller chunks, a file ends with a full one.
 const FILE_BYTES: Range<usize> = 600_000..1 << 20;
 /// A prime above the length of each file: its multiples reach every offset once.
 const STRIDE: usize = 1_299_709;
@@ -63,7 +63,10 @@ impl ColdFiles {
             eventually("the code is set", TIMEOUT, async || set_code(&writer, directory, code).await).await?;
             for number in 0..FILES_PER_DIRECTORY {
                 let path = format!("{}/cold-{number}", directory.trim_end_matches('/'));
-                let mut content = vec![0; dice.random_range(FILE_BYTES)];
+                let (length, chunk_bytes) =
+                    (dice.random_range(FILE_BYTES), writer.chunk_bytes().raw() as usize);
+                let mut content =
+                    vec![0; if length < chunk_bytes { length } else { length - length % chunk_bytes }];
                 dice.fill_bytes(&mut content);
                 writer.write(&path, &content).await?;
                 files.push(ColdFile {
