@@ -253,7 +253,7 @@ fix: setup
 # come alone: such a run lasts until its fault has taken effect.
 # Faults of the network and of power need root, iproute2 and xfsprogs, and are left out without them; so is the workload
 # `interfaces` without root and /dev/fuse. With GFS_SECURED=1, all clusters are secured.
-# WORKLOADS=files,interfaces runs only these.
+# WORKLOADS=files,interfaces runs only these. JOBS is the number of runs at a time.
 MIXES = none,kill+pause+mount-pause+sync-slow,leader+leader-pause+master,restart+rolling+storm+startup
 MIXES := $(MIXES),cut+cut-clients+cut-data+cut-heartbeats+cut-servers+flap
 MIXES := $(MIXES),cut-leader+cut-master+halves+minority+bridge+ring+deaf+mute
@@ -263,9 +263,10 @@ MIXES := $(MIXES),overload+last-lost,log-damage+table-damage,access+kill+leader
 MIXES := $(MIXES),kill+pause+leader+leader-pause+master+restart+cut+cut-leader+halves+bridge+deaf+mute+flap+loss
 LONE_WORKLOADS = append,files,interfaces,mounted-ends
 LONE_FAULTS = log-damage,table-damage,master-log-damage,sync-slow,mount-pause,mount-hold
+MATRIX = $(RUN) gfs-jepsen -- matrix --time 7s --jobs $(or $(JOBS),5)
 jepsen: setup-tests build
-	$(RUN) gfs-jepsen -- matrix --time 7s --nemesis $(MIXES) $(addprefix --workload=,$(WORKLOADS))
-	$(RUN) gfs-jepsen -- matrix --time 7s --nemesis $(LONE_FAULTS) --workload=$(or $(WORKLOADS),$(LONE_WORKLOADS))
+	$(MATRIX) --nemesis $(MIXES) $(addprefix --workload=,$(WORKLOADS))
+	$(MATRIX) --nemesis $(LONE_FAULTS) --workload=$(or $(WORKLOADS),$(LONE_WORKLOADS))
 	$(if $(WORKLOADS),,$(MAKE) jepsen-volumes)
 
 # Clusters with two volumes. An unsecured and a secured one run side by side, because runs mostly wait. WORKLOADS=append,interfaces runs others.

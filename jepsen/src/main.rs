@@ -13,7 +13,7 @@ use gfs_jepsen::{
     Promise, RepairPlan, RotSpread, STANDING_VOLUMES_MAX, Site, StopPlan, Strikes, Subject, Sweep, Verdict,
     WaitLimits, all_workloads, cells, check_file, disk_errors, export, grow, lost_masters, measure,
     missing_prerequisites, mixes, parse_time, power, repair, report, restore, rot_shards, rot_with, run,
-    stop, sweep, tally,
+    run_in_processes, stop, sweep, tally,
 };
 use gfs_proto::coding::Code;
 use tokio::runtime::Runtime;
@@ -89,6 +89,9 @@ enum Command {
         /// Seed of the first run; each later run adds one [default: random].
         #[arg(long)]
         seed: Option<u64>,
+        /// Number of runs at a time. Only as many as the machine has cores are under load at once.
+        #[arg(long, default_value_t = 1, value_parser = RangedU64ValueParser::<usize>::new().range(1..=64))]
+        jobs: usize,
     },
     /// Judge a history.jsonl again.
     Check {
@@ -353,8 +356,8 @@ async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<
             let plan = Plan { workload, nemesis, time_ms, seed, clients, operations, volumes, code };
             Ok(run_one(&plan, site, keep, ledger).await?.is_good())
         }
-        Command::Matrix { time, workload, nemesis, volumes, code, seed } => {
-            let runs = Runs { time, seed: seed.unwrap_or_else(draw), volumes, code, site, ledger };
+        Command::Matrix { time, workload, nemesis, volumes, code, seed, jobs } => {
+            let runs = Runs { time, seed: seed.unwrap_or_else(draw), volumes, code, jobs, site, ledger };
             run_matrix(&workload, &nemesis, &runs).await
         }
         Command::Check { file, workload } => {
@@ -524,47 +527,36 @@ struct Runs<'a> {
     seed: u64,
     volumes: usize,
     code: Option<Code>,
+    jobs: usize,
     site: &'a Site,
     ledger: Option<&'a Ledger>,
 }
 
 async fn run_matrix(workloads: &[String], nemesis: &[String], runs: &Runs<'_>) -> Result<bool> {
-    let Runs { time, seed, volumes, code, site, ledger } = *runs;
+    let Runs { time, seed, volumes, code, jobs, site, ledger } = *runs;
     let Mixes { runs: mixes, left_out } = mixes(nemesis, |needs| site.has(needs))?;
     for mix in &left_out {
         print_line(&format!("left out, impossible on this machine: {}", mix.join("+")))?;
     }
     let mut strikes = Strikes::of(&left_out);
-    let mut passed = 0;
-    let mut failed = 0;
-    let mut conversions = CONVERSIONS.map(|name| (name, 0));
+    let mut plans = Vec::new();
     for plan in cells(workloads, &mixes, u64::try_from(time.as_millis())?, seed, volumes) {
-        let plan = Plan { code, ..plan };
         strikes.expect(&plan.nemesis);
         // Some workloads need root, or have nothing that these faults could affect.
-        if let Err(why) = plan.fault_names(site) {
-            print_line(&format!("{:<10} left out: {why:#}", plan.workload))?;
-            continue;
-        }
-        // If a run can't finish, its cell of the matrix has failed. The other runs continue.
-        match run_one(&plan, site, false, ledger).await {
-            Ok(verdict) => {
-                strikes.add(&verdict);
-                conversions
-                    .iter_mut()
-                    .for_each(|(name, sum)| *sum += verdict.counts.get(*name).copied().unwrap_or(0));
-                *if verdict.is_good() { &mut passed } else { &mut failed } += 1;
-            }
-            Err(error) => {
-                failed += 1;
-                print_line(&format!("{:<10} aborted: {error:#}", plan.workload))?;
-            }
+        match plan.fault_names(site) {
+            Ok(_) => plans.push(Plan { code, ..plan }),
+            Err(why) => print_line(&format!("{:<10} left out: {why:#}", plan.workload))?,
         }
     }
+    let sum = run_in_processes(&plans, jobs, site, ledger).await?;
+    strikes.add(&sum.counts);
+    // If a run can't finish, its cell of the matrix has failed.
+    let (passed, mut failed) = (sum.good, plans.len() as u64 - sum.good);
     strikes.lines().iter().try_for_each(|line| print_line(line))?;
-    for (name, sum) in conversions.into_iter().filter(|_| code.is_some()) {
-        print_line(&format!("{name}: {sum} times during the workloads"))?;
-        failed += i32::from(sum == 0);
+    for name in CONVERSIONS.into_iter().filter(|_| code.is_some()) {
+        let times = sum.counts.get(name).copied().unwrap_or(0);
+        print_line(&format!("{name}: {times} times during the workloads"))?;
+        failed += u64::from(times == 0);
     }
     print_line(&format!("{passed} passed, {failed} failed"))?;
     // A matrix without runs proves nothing.

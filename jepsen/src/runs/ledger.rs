@@ -79,10 +79,14 @@ impl Ledger {
             findings: verdict.findings.len() as u64 + verdict.findings_left_off,
             counts: verdict.counts.clone(),
         };
+        self.append(&(serde_json::to_string(&entry)? + "\n"))
+    }
+
+    pub(super) fn append(&self, lines: &str) -> Result<()> {
         let file = OpenOptions::new().create(true).append(true).open(&self.path);
         let mut file = file.with_context(|| self.path.display().to_string())?;
         // Uses one write call, because several processes may share a ledger.
-        Ok(file.write_all((serde_json::to_string(&entry)? + "\n").as_bytes())?)
+        Ok(file.write_all(lines.as_bytes())?)
     }
 }
 

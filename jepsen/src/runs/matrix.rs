@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 
-use crate::history::verdict::Verdict;
 use crate::hosts::Needs;
 use crate::interfaces;
 use crate::nemesis::{FAULTS, STRUCK};
@@ -69,9 +68,9 @@ impl Strikes {
         self.wanted.extend(mix.iter().cloned());
     }
 
-    /// Adds the counts of a run.
-    pub fn add(&mut self, verdict: &Verdict) {
-        for (what, times) in &verdict.counts {
+    /// Adds the counters of runs.
+    pub fn add(&mut self, counts: &BTreeMap<String, u64>) {
+        for (what, times) in counts {
             if let Some(fault) = what.strip_prefix(STRUCK) {
                 *self.struck.entry(fault.to_owned()).or_default() += times;
             }
@@ -187,10 +186,9 @@ mod tests {
         assert!(Strikes::default().lines().is_empty(), "no fault was expected");
         strikes.expect(&asked(&["kill", "cut"]));
         for (what, times) in [("faults.kill", 2), ("idle.cut", 1), ("writes", 9)] {
-            let mut verdict = Verdict::new();
-            verdict.count(what, times);
-            strikes.add(&verdict);
-            strikes.add(&verdict);
+            let counts = BTreeMap::from([(what.to_owned(), times)]);
+            strikes.add(&counts);
+            strikes.add(&counts);
         }
         assert_eq!(
             strikes.lines(),

@@ -5,5 +5,6 @@
 pub(crate) mod converge;
 pub(crate) mod ledger;
 pub(crate) mod matrix;
+pub(crate) mod parallel;
 pub(crate) mod runner;
 pub(crate) mod scale;

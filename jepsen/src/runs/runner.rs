@@ -29,6 +29,7 @@ use crate::interfaces::{self, Interfaces};
 use crate::nemesis::{CHUNKSERVERS, Draw, FAULTS, Fault, FaultCounts, Nemesis, STRUCK};
 use crate::report::report;
 use crate::runs::converge;
+use crate::runs::parallel::Turn;
 use crate::runs::scale::scale_of_seed;
 use crate::workload::{
     Home, Rounds, STANDING_VOLUMES_MAX, Scene, Spread, Workload, all_workloads, without_rests,
@@ -176,13 +177,18 @@ impl Plan {
 
     /// The command that repeats the run.
     pub fn command(&self) -> String {
+        format!("cargo run --release --bin gfs-jepsen -- {}", self.arguments())
+    }
+
+    /// The arguments of that command. None has a space.
+    pub(super) fn arguments(&self) -> String {
         let nemesis = if self.nemesis.is_empty() { "none".to_owned() } else { self.nemesis.join(",") };
         let operations =
             self.operations.map(|operations| format!(" --operations {operations}")).unwrap_or_default();
         let volumes = if self.volumes > 0 { format!(" --volumes {}", self.volumes) } else { String::new() };
         let code = self.code.map(|code| format!(" --code {code}")).unwrap_or_default();
         format!(
-            "cargo run --release --bin gfs-jepsen -- run --workload {} --nemesis {nemesis} --time {}ms --clients {}{operations}{volumes}{code} --seed {}",
+            "run --workload {} --nemesis {nemesis} --time {}ms --clients {}{operations}{volumes}{code} --seed {}",
             self.workload, self.time_ms, self.clients, self.seed
         )
     }
@@ -262,6 +268,7 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
 pub async fn run_at_least(plan: &Plan, site: &Site, events_min: u64) -> Result<(PathBuf, Verdict)> {
     let (workload, (faults, impossible)) = (plan.workload()?, plan.faults(site)?);
     let shape = plan.shape(&faults)?;
+    let turn = Turn::wait().await?;
     let inside = site.has(Needs::Inside).then(Inside::new).transpose()?;
     let hosts = inside.as_ref().map_or_else(|| site.hosts(), |inside| inside.hosts(site.hosts(), ""));
     let mut cluster = Cluster::prepare_on(shape, hosts)?;
@@ -321,12 +328,13 @@ pub async fn run_at_least(plan: &Plan, site: &Site, events_min: u64) -> Result<(
         unusable: None,
     };
     let mut outcome = match plan.code {
-        None => match drive(plan, events_min, &faults, site, &scene, &mut nemesis).await {
-            Ok(()) => read_back(plan, &scene, &mut nemesis).await,
-            aborted => aborted,
-        },
+        None => drive(plan, events_min, &faults, site, &scene, &mut nemesis).await,
         Some(code) => drive_with_code(plan, code, events_min, &faults, site, &scene, &mut nemesis).await,
     };
+    drop(turn);
+    if outcome.is_ok() && plan.code.is_none() {
+        outcome = read_back(plan, &scene, &mut nemesis).await;
+    }
     let mut end = Verdict::new();
     let Nemesis { fault_counts, findings, corruptions, inside: _inside, .. } = nemesis;
     if !fault_counts.idle().is_empty() {
