@@ -51,7 +51,14 @@ pub fn program(name: &str) -> Result<PathBuf> {
         // Build the program in the profile of this executable. Don't pass `--package`: cargo would then
         // choose other features for the dependencies.
         let profile = if folder.ends_with("release") { "release" } else { "dev" };
-        let built = Command::new(cargo)
+        let mut build = Command::new(cargo);
+        // Cargo has set these for this executable. The build script of `ring` watches them, and all that uses it would be compiled again.
+        for (variable, _) in std::env::vars_os() {
+            if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|it| variable.to_string_lossy().starts_with(it)) {
+                build.env_remove(variable);
+            }
+        }
+        let built = build
             .args(["build", "--quiet", "--locked", "--profile", profile, "--bin", name, "--manifest-path"])
             .arg(root.join("Cargo.toml"))
             .status();
