@@ -89,7 +89,7 @@ enum Command {
         /// Seed of the first run; each later run adds one [default: random].
         #[arg(long)]
         seed: Option<u64>,
-        /// Number of runs at a time. Only as many as the machine has cores are under load at once.
+        /// Number of runs at a time. For every two cores of the machine, only one of them is under load.
         #[arg(long, default_value_t = 1, value_parser = RangedU64ValueParser::<usize>::new().range(1..=64))]
         jobs: usize,
     },

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use futures::{StreamExt, TryStreamExt};
+use gfs_tests::gfs_binary;
 use tokio::process::Command;
 
 use crate::hosts::{Needs, Site};
@@ -36,6 +37,8 @@ pub async fn run_in_processes(
         File::create(&own_ledger)?;
         let mut command = Command::new(std::env::current_exe()?);
         command.args(plan.arguments().split(' ')).args(["--hosts", hosts, "--ledger"]).arg(&own_ledger);
+        // Otherwise each run would ask cargo to build the program.
+        command.env("GFS_BIN", gfs_binary()?);
         let output = command.env(TURNS_VARIABLE, directory.path()).kill_on_drop(true).output().await?;
         std::io::stdout().write_all(&output.stdout)?;
         std::io::stderr().write_all(&output.stderr)?;
@@ -56,7 +59,7 @@ pub async fn run_in_processes(
     tally(&runs.buffer_unordered(jobs).try_collect::<Vec<_>>().await?)
 }
 
-/// The right to put a cluster under load. There is one for each core: more runs would get too little load to prove anything.
+/// The right to put a cluster under load. There is one for every two cores: more runs would get too little load to prove anything.
 pub(super) struct Turn(File);
 
 impl Turn {
@@ -64,8 +67,8 @@ impl Turn {
     pub(super) async fn wait() -> Result<Option<Self>> {
         let Some(directory) = std::env::var_os(TURNS_VARIABLE) else { return Ok(None) };
         for _ in 0..TURN_ATTEMPTS {
-            for core in 0..std::thread::available_parallelism()?.get() {
-                let file = File::create(Path::new(&directory).join(format!("turn-{core}")))?;
+            for turn in 0..std::thread::available_parallelism()?.get().div_ceil(2) {
+                let file = File::create(Path::new(&directory).join(format!("turn-{turn}")))?;
                 match file.try_lock() {
                     Ok(()) => return Ok(Some(Self(file))),
                     Err(TryLockError::WouldBlock) => {}
