@@ -68,7 +68,7 @@ impl Strikes {
         self.wanted.extend(mix.iter().cloned());
     }
 
-    /// Adds the counters of runs.
+    /// Adds how often each fault took effect, from the counters of a verdict or a ledger.
     pub fn add(&mut self, counts: &BTreeMap<String, u64>) {
         for (what, times) in counts {
             if let Some(fault) = what.strip_prefix(STRUCK) {

@@ -63,7 +63,7 @@ pub async fn run_in_processes(
 pub(super) struct Turn(File);
 
 impl Turn {
-    /// `None` for a run that is no part of [`run_in_processes`].
+    /// Waits for a free turn. Returns `None` at once if [`run_in_processes`] has not started this process.
     pub(super) async fn wait() -> Result<Option<Self>> {
         let Some(directory) = std::env::var_os(TURNS_VARIABLE) else { return Ok(None) };
         for _ in 0..TURN_ATTEMPTS {

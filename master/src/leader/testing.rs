@@ -350,7 +350,7 @@ impl Stage {
         self.reports_all(raw, vec![(handle, held)], Vec::new(), sequence);
     }
 
-    /// The second report of a server, with one damaged replica.
+    /// A server reports one replica with bad blocks. This must be its first report after the registration.
     pub(super) fn reports_bad_blocks(
         &self,
         raw: u64,

@@ -17,7 +17,7 @@ use crate::store::types::error::is_device_error;
 const ATTEMPTS: usize = 20;
 const PAUSE: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 500 });
 
-/// The originals stay on the disk, so that their bad sectors are not used again.
+/// Keeps each replaced file under another name, so that the file system doesn't reuse its bad sectors. `life` is the log's random id.
 pub(super) fn replace_unreadable_segments(
     files: &dyn Files,
     directory: &Path,
@@ -37,7 +37,7 @@ pub(super) fn replace_unreadable_segments(
         let copy = create_temporary(files, &temporary)?;
         copy.write_at(&segment.readable_parts(life, check_device)?, 0)?;
         copy.sync_all()?;
-        // A link instead of a rename, so that the file is never missing. The recovery doesn't need it.
+        // Link instead of renaming, so that a crash never leaves the file missing. The recovery also works if the link fails.
         files.link(&path, &path.with_extension(format!("{life:016x}.{KEPT_EXTENSION}"))).unwrap_or_default();
         files.rename(&temporary, &path)?;
         files.sync_directory(directory)?;

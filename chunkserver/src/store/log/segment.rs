@@ -25,7 +25,7 @@ const SECTOR_BYTES: usize = 4096;
 const BAD_SECTORS_MAX: usize = 8;
 /// How often a sector is read before it counts as bad.
 const SECTOR_ATTEMPTS: usize = 4;
-/// After this many bad sectors, [`Segment::readable_parts`] skips twice as far. So a segment of 64 MiB costs at most 161 bad sectors.
+/// After this many bad sectors, [`Segment::readable_parts`] skips twice as far. In a segment of 64 MiB, it tries at most 161 bad sectors.
 const FAILURES_PER_DOUBLING: u32 = 16;
 
 /// The files of a log, by the numbers in their names.
@@ -210,7 +210,8 @@ pub(crate) struct Replay {
     pub(crate) ends_clean: bool,
     /// The first record that was durable, but is damaged. Later records are replayed without it.
     pub(crate) first_lost: Option<u64>,
-    /// Whether there is such a record, a file that the log has reached is missing or too short, or a bad sector may have had the log's end.
+    /// Whether durable records count as lost: `first_lost` is set, a file that the log has reached is missing or too short, or the
+    /// log has a bad sector and no clean end.
     pub(crate) lacks_record: bool,
     /// Whether the log ends with a full file, and the next one is missing or too short. It may never have been made.
     pub(crate) lacks_next_file: bool,

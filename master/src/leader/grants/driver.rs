@@ -489,7 +489,7 @@ impl GrantDriver {
             has_doubted |= is_doubted;
             has_complete |= !is_doubted && !reply.restored;
         }
-        // Guard damaged_log_wins: replicas that may have lost acknowledged mutations are no base by themselves while others may return.
+        // Guard damaged_log_wins: if each replica of the base may have lost acknowledged mutations, wait for the other members.
         let may_lack_writes = has_doubted && !has_complete;
         if may_lack_writes {
             match LeftOutMembers::find(&self.context, chunk, pending)?.ask(&self.context, reign, chunk).await

@@ -44,7 +44,7 @@ pub(super) fn is_accepted(context: &Context, chunk: &Chunk, pending: &PendingGra
         .is_some_and(|it| it.version == pending.version))
 }
 
-/// Guard lost_by_old_report: asks the confirmed members that are to join again, which drops their content.
+/// Guard lost_by_old_report: a confirmed member that joins again drops its replica. This asks such members whether they have a current one.
 pub(super) async fn may_empty_current_replica(
     context: &Context,
     reign: &Reign,
@@ -60,7 +60,7 @@ pub(super) async fn may_empty_current_replica(
 
 impl LeftOutMembers {
     pub(super) fn find(context: &Context, chunk: &Chunk, pending: &PendingGrant) -> Result<Self> {
-        // The shards stop counting at the confirm, so the decoded replicas must have every block.
+        // After the confirm the shards are no longer used, so the replicas that were decoded from them must have every block.
         if decoded_form(chunk).is_some() {
             return Ok(Self { has_live_holder: true, ..Self::default() });
         }
