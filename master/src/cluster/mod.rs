@@ -30,6 +30,7 @@ mod shard_placement;
 mod shards;
 mod silences;
 mod silent_servers;
+mod single_replica_leases;
 mod slow_servers;
 mod strays;
 mod weak_chunks;
@@ -104,6 +105,7 @@ pub(crate) struct Cluster {
     pub(crate) counted: weak_chunks::MiscountedChunks,
     pub(crate) on_bad_disks: bad_disks::ChunksOnBadDisks,
     pub(crate) misplaced: misplaced::MisplacedChunks,
+    pub(crate) single_replica_leases: single_replica_leases::SingleReplicaLeases,
     /// Chunks that need a grant, because a data directory or the masters' state was restored from an older copy.
     restored: BTreeSet<ChunkHandle>,
     unchecked_relatives: footprints::UncheckedRelatives,
@@ -336,6 +338,7 @@ impl Cluster {
             });
             self.allow_or_deny(shard.server, stored_handle(handle, Some(shard.index)), serves, now);
         }
+        self.update_single_replica_lease(handle, chunk, now);
         match chunk.and_then(|chunk| Some((chunk, chunk.coded()?))) {
             None => self.update_replicated_chunk(handle, chunk, held, newest, now),
             Some((chunk, form)) if newest == ChunkVersion::NONE => {

@@ -42,8 +42,6 @@ struct WriteReports {
     recorded: BoundedCache<ChunkHandle, Point, WRITTEN_MAX>,
     /// Where the next search for ended leases starts.
     searched: ChunkHandle,
-    /// The same for idle leases.
-    searched_idle: ChunkHandle,
 }
 
 /// Whether a chunk needs a new version before the masters stop tracking its writes. From then on, they recognise an incomplete
@@ -358,27 +356,16 @@ impl Lengths {
     /// A lease that has run out stays in the chunk's row, and revoking it needs a replica. So a single server that is down would block
     /// every snapshot above its files.
     pub(crate) fn revoke_idle_leases_of_single_replicas(&self, reign: &Reign) -> Result<()> {
-        if self.context.soft.with(|cluster, _, _| cluster.servers.len()) < 2 {
-            return Ok(());
-        }
-        let mut started = 0;
-        for _ in 0..ASKED_MAX / REVOKED_MAX {
-            let ended = self.writers.ended_leases(&mut self.reports.lock().searched_idle, REVOKED_MAX);
-            for handle in ended {
-                match self.context.chunk(handle) {
-                    Ok(chunk) if chunk.members.len() == 1 && chunk.lease.is_some() => {
-                        if self.writers.may_have_writer(reign, &chunk) {
-                            continue;
-                        }
-                        started += 1;
-                        self.grants.start_grant(reign, handle, GrantOptions::new(false))?;
-                    }
-                    Ok(_) | Err(_) => {}
-                }
-                self.writers.forget_ended_lease(handle);
-            }
-            if started >= REVOKED_MAX || self.reports.lock().searched_idle == ChunkHandle::default() {
-                break;
+        let wall = self.context.clock.wall();
+        let ended = self
+            .context
+            .soft
+            .with(|cluster, _, _| cluster.single_replica_leases.next_ended(wall, ASKED_MAX, REVOKED_MAX));
+        for handle in ended {
+            let is_idle =
+                |chunk: Chunk| chunk.lease.is_some() && !self.writers.may_have_writer(reign, &chunk);
+            if self.context.chunk(handle).is_ok_and(is_idle) {
+                self.grants.start_grant(reign, handle, GrantOptions::new(false))?;
             }
         }
         Ok(())

@@ -135,26 +135,6 @@ impl Writers {
         chunks.iter().map(|handle| times.last_lease_time(*handle)).max().unwrap_or_default()
     }
 
-    /// Looks at `limit` leases that this master has given, from `from` on, and moves that on. Returns those that no client has
-    /// asked for within their time. A heartbeat may have extended them.
-    pub(crate) fn ended_leases(&self, from: &mut ChunkHandle, limit: usize) -> Vec<ChunkHandle> {
-        let (times, now) = (self.lease_times.lock(), self.clock.moment());
-        let mut page = times.by_chunk.range(*from..);
-        let has_ended =
-            |(_, leased_at): &(&ChunkHandle, &Moment)| now.since(**leased_at) >= LEASE + LEASE_GRACE;
-        let ended = page.by_ref().take(limit).filter(has_ended).map(|(handle, _)| *handle).collect();
-        *from = page.next().map(|(handle, _)| *handle).unwrap_or_default();
-        ended
-    }
-
-    /// Does nothing if a client has got the lease again.
-    pub(crate) fn forget_ended_lease(&self, handle: ChunkHandle) {
-        let (mut times, now) = (self.lease_times.lock(), self.clock.moment());
-        if times.by_chunk.get(&handle).is_some_and(|leased_at| now.since(*leased_at) >= LEASE + LEASE_GRACE) {
-            times.by_chunk.remove(&handle);
-        }
-    }
-
     /// Whether a client may be writing a chunk or may be about to write it.
     pub(crate) fn may_have_writer(&self, reign: &Reign, chunk: &Chunk) -> bool {
         chunk.pending.is_some() || self.is_lease_usable(reign, chunk) || self.grants.is_running(chunk.handle)

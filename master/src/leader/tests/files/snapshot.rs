@@ -321,17 +321,27 @@ async fn copy_lets_go_of_its_original_without_a_write() {
 
 #[tokio::test(start_paused = true)]
 async fn idle_lease_is_revoked_if_one_server_could_block_it() {
-    let stage = Stage::new(4);
-    let replicated = stage.leased_chunk().await;
-    let (members, primary) = (vec![server(4)], server(4));
-    let added = stage.propose(Command::AddChunk { file: stage.file, expected_count: 1, members, primary });
-    let Ok(Applied::ChunkAdded { handle: single, .. }) = added else { panic!("{added:?}") };
-    stage.parts.leases.lease_chunk(&stage.reign, single, None).await.unwrap();
-    [single, replicated].into_iter().for_each(|handle| stage.parts.writers.record_lease(handle));
-    for (seconds, has_lease) in [(30, true), (60, false)] {
-        stage.pass(Duration::from_secs(seconds)).await;
-        stage.parts.lengths.revoke_idle_leases_of_single_replicas(&stage.reign).unwrap();
-        stage.pass(Duration::from_secs(1)).await;
-        assert_eq!([single, replicated].map(|handle| stage.chunk(handle).lease.is_some()), [has_lease, true]);
+    for leader_changes in [false, true] {
+        let mut stage = Stage::new(4);
+        let replicated = stage.leased_chunk().await;
+        let (members, primary) = (vec![server(4)], server(4));
+        let added =
+            stage.propose(Command::AddChunk { file: stage.file, expected_count: 1, members, primary });
+        let Ok(Applied::ChunkAdded { handle: single, .. }) = added else { panic!("{added:?}") };
+        stage.parts.leases.lease_chunk(&stage.reign, single, None).await.unwrap();
+        [single, replicated].into_iter().for_each(|handle| stage.parts.writers.record_lease(handle));
+        if leader_changes {
+            stage.fail_over(4);
+        }
+        let whole = ReportedReplica { version: stage.chunk(single).confirmed, ..ReportedReplica::default() };
+        stage.reports(4, single, whole, 2);
+        (1..=3).for_each(|raw| stage.reports(raw, replicated, whole, 2));
+        for (seconds, has_lease) in [(30, true), (60, false)] {
+            stage.pass(Duration::from_secs(seconds)).await;
+            stage.parts.lengths.revoke_idle_leases_of_single_replicas(&stage.reign).unwrap();
+            stage.pass(Duration::from_secs(1)).await;
+            let leased = [single, replicated].map(|handle| stage.chunk(handle).lease.is_some());
+            assert_eq!(leased, [has_lease, true], "leader changes: {leader_changes}");
+        }
     }
 }
