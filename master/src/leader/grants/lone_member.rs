@@ -8,10 +8,11 @@ use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, pb};
 use gfs_state::chunks::write_tracking;
 use gfs_state::lookup::read;
-use gfs_state::{Chunk, Point, Rejected, View};
+use gfs_state::{Chunk, Rejected, View};
 use parking_lot::Mutex;
 
 use super::driver::Setback;
+use super::older_replicas::has_reached_any;
 use super::options::GrantOptions;
 use crate::cluster::Reign;
 use crate::leader::shared::context::Context;
@@ -95,8 +96,7 @@ pub(super) fn may_lack_writes(view: &dyn View, chunk: &Chunk, reply: &pb::StoreV
     let Some(length) = reply.doubted_length.filter(|_| reply.adopted <= chunk.confirmed.raw()) else {
         return Ok(false);
     };
-    let is_at = |point: &Point| point.version.raw() == reply.adopted && point.serial <= reply.serial;
-    if read::older_points(view, chunk.handle)?.iter().any(is_at) {
+    if has_reached_any(&read::older_points(view, chunk.handle)?, reply.adopted, reply.serial) {
         return Ok(false);
     }
     Ok(reply.adopted < chunk.confirmed.raw() || may_have_later_writes(view, chunk, length)?)
