@@ -66,7 +66,7 @@ Check a release
   make posix            pjdfstest, fsx, fio and a build on the mount while servers are killed; needs root and /dev/fuse
                         (XFSTESTS=DIRECTORY, a clone of xfstests, adds its tests of locks; OPEN=1: unsecured)
   make kubernetes       the chart and the driver on five nodes; needs root, Debian and micromamba (ONLY="NAME.." for some)
-  make jepsen           a real cluster under faults of processes, network, disks and members (up to two hours)
+  make jepsen           a real cluster under faults of processes, network, disks and members (80 minutes)
   make jepsen-volumes   only its runs with two metadata volumes (10 minutes)
   make acceptance       16 clients append 10,000 records each under faults; measures failover times (half an hour)
   make across-features  random steps in many features at once, with restores, against a model (ten seeds from SEED on)
