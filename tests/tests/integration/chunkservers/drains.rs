@@ -1,6 +1,7 @@
 //! A chunkserver is drained, removed and forgotten, while all files stay readable.
 
 use futures::{StreamExt, TryStreamExt, stream};
+use gfs_proto::id::ServerId;
 use gfs_tests::{Cluster, Role, Shape};
 
 use super::disks::until_packs_are_allowed;
@@ -70,6 +71,23 @@ async fn drained_server_can_be_removed() {
     assert!(refused.status.code() == Some(2) && message.contains("1 is missing"), "{message}");
     let listed = json_lines(&cluster.run_gfs(&["--json", "server", "list"]).unwrap());
     assert!(listed.iter().all(|server| server["draining"] == false), "{listed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_of_simultaneous_drains_starts_if_only_one_fits() {
+    let cluster = Cluster::start_in_memory(Shape { chunkservers: 4, ..Shape::default() }).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    // So many that each server has a replica.
+    for index in 0..4 * FILES {
+        fs.write(format!("/f{index}"), "content").await.unwrap();
+    }
+    cluster.wait_until_replicated().await.unwrap();
+    let (admin, servers) = (fs.admin(), cluster.status().await.unwrap().servers);
+    let drains = futures::future::join_all(
+        servers.iter().map(|server| admin.drain_server(ServerId::from_raw(server.id), false)),
+    )
+    .await;
+    assert_eq!(drains.iter().filter(|drain| drain.is_ok()).count(), 1, "{drains:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

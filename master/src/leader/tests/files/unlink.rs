@@ -223,3 +223,25 @@ async fn leases_in_a_deleted_tree_expire() {
     stage.parts.primaries.replace_primary(&stage.reign, handle, BTreeSet::from([server(3)])).await.unwrap();
     assert_eq!(end(&stage), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn leases_below_a_deleted_directory_are_revoked() {
+    // The larger tree is not listed, but searched through the watched chunks.
+    for other_files in [0, 600] {
+        let stage = Stage::new(4);
+        let handle = stage.leased_chunk().await;
+        let path = |text: &str| FilePath::parse(text).unwrap();
+        stage.propose(Command::Mkdir { path: path("/d/e"), parents: true }).unwrap();
+        for number in 0..other_files {
+            stage.propose(Command::Create { path: path(&format!("/d/{number}")), replication: 0 }).unwrap();
+        }
+        stage
+            .propose(Command::Rename { source: path("/f"), target: path("/d/e/f"), replace: false })
+            .unwrap();
+        let top = gfs_state::lookup::read::stat(&*stage.view(), &path("/d")).unwrap().id;
+        stage.propose(Command::Delete { path: path("/d"), recursive: true }).unwrap();
+        assert!(stage.chunk(handle).lease.is_some());
+        stage.parts.unlinks.end_leases_if_deleted(&stage.reign, top).await.unwrap();
+        assert_eq!(stage.chunk(handle).lease, None, "{other_files} other files");
+    }
+}

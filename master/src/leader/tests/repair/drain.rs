@@ -141,6 +141,28 @@ async fn replicas_are_not_replaced_during_maintenance() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn maintenance_that_is_being_extended_does_not_expire() {
+    let stage = Stage::new(4);
+    let maintain_until = |until| {
+        let (drains, maintenance_until) = (None, Some(UnixMs::from_raw(until)));
+        stage.propose(Command::PlanServer { server: server(3), drains, maintenance_until }).unwrap();
+        stage.soft.with(|cluster, view, now| cluster.load_server_plans(view, now));
+    };
+    maintain_until(1);
+    let (duties, turn) = (stage.duties(), stage.parts.server_plans.lock().await);
+    // The expiry's command would be applied after the extension.
+    stage.log.set_delay(Duration::from_secs(2));
+    let extend = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        maintain_until(u64::MAX);
+        drop(turn);
+    };
+    tokio::join!(duties.expire_trash_sessions_and_plans(), extend).0.unwrap();
+    let row = gfs_state::lookup::read::server(&*stage.view(), server(3)).unwrap().unwrap();
+    assert_eq!(row.plans.maintenance_until, Some(UnixMs::from_raw(u64::MAX)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn silent_server_counts_as_lost_after_the_set_time() {
     let (stage, handles) = stage(4, 1).await;
     stage.propose(Command::SetLostAfter { lost_after_ms: 60_000 }).unwrap();
