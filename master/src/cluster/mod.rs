@@ -338,7 +338,7 @@ impl Cluster {
             });
             self.allow_or_deny(shard.server, stored_handle(handle, Some(shard.index)), serves, now);
         }
-        self.update_single_replica_lease(handle, chunk, now);
+        self.update_list_of_single_replica_leases(handle, chunk, now);
         match chunk.and_then(|chunk| Some((chunk, chunk.coded()?))) {
             None => self.update_replicated_chunk(handle, chunk, held, newest, now),
             Some((chunk, form)) if newest == ChunkVersion::NONE => {

@@ -1,5 +1,5 @@
-//! Lists the leases on chunks with a single replica, so that the leader can revoke those that have ended. The list is made from the
-//! chunks' rows, so it also has the leases that earlier leaders have given.
+//! Lists the leases on chunks with a single replica, so that the leader can revoke those that have ended.
+//! The list comes from the replicated state, so it includes the leases that earlier leaders have given.
 
 use std::collections::BTreeMap;
 
@@ -9,42 +9,44 @@ use gfs_state::Chunk;
 
 use super::Cluster;
 
-/// Maximum number of listed leases. The slow scan finds the others later.
+/// Maximum number of listed leases. The background scan of all chunks adds the others when there is room.
 const LISTED_MAX: usize = 100_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct SingleReplicaLeases {
     ends: BTreeMap<ChunkHandle, UnixMs>,
-    /// Where the next search starts.
-    searched: ChunkHandle,
+    /// The first chunk that the next call of `find_next_ended` looks at.
+    search_from: ChunkHandle,
 }
 
 impl SingleReplicaLeases {
-    fn set(&mut self, handle: ChunkHandle, end: Option<UnixMs>) {
+    fn insert_or_remove(&mut self, handle: ChunkHandle, end: Option<UnixMs>) {
         match end {
             Some(end) if self.ends.len() < LISTED_MAX => self.ends.insert(handle, end),
             Some(_) | None => self.ends.remove(&handle),
         };
     }
 
-    /// Searches the next `searched_max` leases for at most `found_max` that have ended by `wall`.
-    pub(crate) fn next_ended(
+    /// Returns at most `found_max` chunks whose leases have ended by `wall`. Continues after the last call, and looks at no more
+    /// than `searched_max` leases.
+    pub(crate) fn find_next_ended(
         &mut self,
         wall: UnixMs,
         searched_max: usize,
         found_max: usize,
     ) -> Vec<ChunkHandle> {
-        let mut rest = self.ends.range(self.searched..);
+        let mut rest = self.ends.range(self.search_from..);
         let ended = rest.by_ref().take(searched_max).filter(|(_, end)| **end <= wall);
         let ended = ended.take(found_max).map(|(handle, _)| *handle).collect();
-        self.searched = rest.next().map(|(handle, _)| *handle).unwrap_or_default();
+        self.search_from = rest.next().map(|(handle, _)| *handle).unwrap_or_default();
         ended
     }
 }
 
 impl Cluster {
-    /// Lists a lease only while it can be revoked, and only if the cluster could go on without the chunk's server.
-    pub(super) fn update_single_replica_lease(
+    /// Adds the chunk to the list, or removes it. A revocation needs a whole replica on a live server. It is useless in a cluster with
+    /// one chunkserver.
+    pub(super) fn update_list_of_single_replica_leases(
         &mut self,
         handle: ChunkHandle,
         chunk: Option<&Chunk>,
@@ -55,7 +57,7 @@ impl Cluster {
             _ => false,
         };
         let lease = chunk.filter(is_listed).and_then(|chunk| chunk.lease.as_ref());
-        self.single_replica_leases.set(handle, lease.map(|lease| lease.expires_at));
+        self.single_replica_leases.insert_or_remove(handle, lease.map(|lease| lease.expires_at));
     }
 }
 
@@ -64,13 +66,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn searches_are_bounded_and_come_to_every_ended_lease() {
+    fn searches_are_bounded_and_reach_every_ended_lease() {
         let mut leases = SingleReplicaLeases::default();
         for (handle, end) in (1..).zip([9, 9, 9, 1, 1, 1, 9]) {
-            leases.set(ChunkHandle::from_raw(handle), Some(UnixMs::from_raw(end)));
+            leases.insert_or_remove(ChunkHandle::from_raw(handle), Some(UnixMs::from_raw(end)));
         }
         for expected in [&[][..], &[4, 5], &[6], &[], &[4, 5]] {
-            let ended = leases.next_ended(UnixMs::from_raw(5), 3, 2);
+            let ended = leases.find_next_ended(UnixMs::from_raw(5), 3, 2);
             assert_eq!(ended.iter().map(|handle| handle.raw()).collect::<Vec<_>>(), expected);
         }
     }

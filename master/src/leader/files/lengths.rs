@@ -357,10 +357,9 @@ impl Lengths {
     /// every snapshot above its files.
     pub(crate) fn revoke_idle_leases_of_single_replicas(&self, reign: &Reign) -> Result<()> {
         let wall = self.context.clock.wall();
-        let ended = self
-            .context
-            .soft
-            .with(|cluster, _, _| cluster.single_replica_leases.next_ended(wall, ASKED_MAX, REVOKED_MAX));
+        let ended = self.context.soft.with(|cluster, _, _| {
+            cluster.single_replica_leases.find_next_ended(wall, ASKED_MAX, REVOKED_MAX)
+        });
         for handle in ended {
             let is_idle =
                 |chunk: Chunk| chunk.lease.is_some() && !self.writers.may_have_writer(reign, &chunk);

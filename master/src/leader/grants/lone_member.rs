@@ -12,7 +12,7 @@ use gfs_state::{Chunk, Rejected, View};
 use parking_lot::Mutex;
 
 use super::driver::Setback;
-use super::older_replicas::has_reached_any;
+use super::older_replicas::has_reached_any_point;
 use super::options::GrantOptions;
 use crate::cluster::Reign;
 use crate::leader::shared::context::Context;
@@ -96,7 +96,7 @@ pub(super) fn may_lack_writes(view: &dyn View, chunk: &Chunk, reply: &pb::StoreV
     let Some(length) = reply.doubted_length.filter(|_| reply.adopted <= chunk.confirmed.raw()) else {
         return Ok(false);
     };
-    if has_reached_any(&read::older_points(view, chunk.handle)?, reply.adopted, reply.serial) {
+    if has_reached_any_point(&read::older_points(view, chunk.handle)?, reply.adopted, reply.serial) {
         return Ok(false);
     }
     Ok(reply.adopted < chunk.confirmed.raw() || may_have_later_writes(view, chunk, length)?)

@@ -213,12 +213,12 @@ pub(crate) fn has_all_acknowledged_data(
     // A replica that adopted a version after the last confirmed one has everything: its content came from a current
     // replica, and no client could write since.
     let is_newer = replica.adopted > chunk.confirmed.raw();
-    has_content(replica) && (is_newer || has_reached_any(points, replica.adopted, replica.serial))
+    has_content(replica) && (is_newer || has_reached_any_point(points, replica.adopted, replica.serial))
 }
 
 /// Whether a replica with this adopted version and mutation count has the content of one of the points.
 // Guard older_by_version: also compare the mutation count. With the right version, a replica may still lack the
 // last mutations.
-pub(super) fn has_reached_any(points: &[Point], adopted: u64, serial: u64) -> bool {
+pub(super) fn has_reached_any_point(points: &[Point], adopted: u64, serial: u64) -> bool {
     points.iter().any(|point| point.version.raw() == adopted && point.serial <= serial)
 }

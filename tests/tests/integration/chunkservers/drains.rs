@@ -77,7 +77,7 @@ async fn drained_server_can_be_removed() {
 async fn one_of_simultaneous_drains_starts_if_only_one_fits() {
     let cluster = Cluster::start_in_memory(Shape { chunkservers: 4, ..Shape::default() }).await.unwrap();
     let fs = cluster.connect().await.unwrap();
-    // So many that each server has a replica.
+    // Write enough files to give each server a replica: an empty server can always be drained.
     for index in 0..4 * FILES {
         fs.write(format!("/f{index}"), "content").await.unwrap();
     }

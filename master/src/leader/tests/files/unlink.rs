@@ -226,7 +226,7 @@ async fn leases_in_a_deleted_tree_expire() {
 
 #[tokio::test(start_paused = true)]
 async fn leases_below_a_deleted_directory_are_revoked() {
-    // The larger tree is not listed, but searched through the watched chunks.
+    // With 600 files the tree is too large to list, so the leader finds the lease among the chunks that are being written.
     for other_files in [0, 600] {
         let stage = Stage::new(4);
         let handle = stage.leased_chunk().await;

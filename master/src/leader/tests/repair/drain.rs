@@ -150,7 +150,7 @@ async fn maintenance_that_is_being_extended_does_not_expire() {
     };
     maintain_until(1);
     let (duties, turn) = (stage.duties(), stage.parts.server_plans.lock().await);
-    // The expiry's command would be applied after the extension.
+    // An expiry that didn't wait for the lock would be applied after the extension, because of this delay.
     stage.log.set_delay(Duration::from_secs(2));
     let extend = async {
         tokio::time::sleep(Duration::from_secs(1)).await;
