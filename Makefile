@@ -401,6 +401,7 @@ model:
 	$(RUN) gfs-model -- reports
 	$(RUN) gfs-model -- appends
 	$(RUN) gfs-model -- prefetch
+	$(RUN) gfs-model -- read-only
 	$(RUN) gfs-model -- blocks
 	$(RUN) gfs-model -- code
 

@@ -16,6 +16,7 @@
 //! lookups                  lookups that rely on a recent confirmation of the leader, likewise
 //! appends                  appends across the border of a chunk, beside records and extensions, likewise
 //! prefetch                 a copy that begins before its grant, while clients write, likewise
+//! read-only                a replica that stores versions only in memory, likewise
 //! blocks                   damaged and unreadable blocks, and their repair, likewise
 //! code [GRANTS]            erasure coding, with late orders, lost disks and restored masters, likewise
 //! walk SECONDS [SEED]      random walks with more versions, requests and faults
@@ -59,6 +60,7 @@ mod locks;
 mod lookups;
 mod new_replicas;
 mod prefetch;
+mod read_only;
 mod reports;
 mod search;
 mod small;
@@ -233,6 +235,10 @@ fn copy_before_a_grant() -> bool {
     judge(&[&[RIGHT], prefetch::BUGS].concat(), &["right"], prefetch::explore)
 }
 
+fn read_only_disk() -> bool {
+    judge(&[&[RIGHT], read_only::BUGS].concat(), &["right"], read_only::explore)
+}
+
 fn damaged_blocks() -> bool {
     judge(&[&[RIGHT], blocks::BUGS].concat(), &["right"], blocks::explore)
 }
@@ -277,6 +283,7 @@ fn main() {
         Some("lookups") => lookups_without_a_round(),
         Some("appends") => appends_at_a_border(),
         Some("prefetch") => copy_before_a_grant(),
+        Some("read-only") => read_only_disk(),
         Some("blocks") => damaged_blocks(),
         Some("code") => erasure_coding(word(1).and_then(|grants| grants.parse().ok()).unwrap_or(3)),
         Some("walk") => {
@@ -289,7 +296,7 @@ fn main() {
         }
         _ => {
             println!(
-                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | reports | lookups | appends | prefetch | blocks | code [GRANTS] | walk SECONDS [SEED]"
+                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | reports | lookups | appends | prefetch | read-only | blocks | code [GRANTS] | walk SECONDS [SEED]"
             );
             false
         }
@@ -350,6 +357,11 @@ mod tests {
     #[test]
     fn prefetch_is_safe_and_every_seeded_bug_is_caught() {
         assert!(copy_before_a_grant());
+    }
+
+    #[test]
+    fn read_only_disks_are_safe_and_every_seeded_bug_is_caught() {
+        assert!(read_only_disk());
     }
 
     #[test]
