@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use gfs_proto::Error;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, Term};
 use gfs_proto::time::{HEARTBEAT_PERIOD, Moment, VALIDITY};
 
@@ -172,6 +173,13 @@ impl Fence {
     pub(crate) fn take_skip(&mut self) -> bool {
         let before = self.answered_term.replace(self.term);
         before.is_some_and(|before| self.term.raw().saturating_sub(before.raw()) >= TERMS_SKIPPED_MIN)
+    }
+
+    /// Fails until a leader has answered this process. Only then has it compared the stamps of the data directories, and
+    /// stored those of this start.
+    pub(crate) fn check_stamps_are_known(&self) -> Result<(), Error> {
+        let busy = || Error::Busy { what: "the chunkserver, which has just started,".into() };
+        self.answered_term.map(drop).ok_or_else(busy)
     }
 
     /// Whether the last answer of a leader is still valid.

@@ -21,6 +21,14 @@ pub(crate) async fn control_disk(
         return Err(Error::bad_argument("this chunkserver can't do this disk operation: upgrade it"));
     }
     let directory = Some(request.directory.as_str()).filter(|directory| !directory.is_empty());
+    if let Some(name) =
+        server.store.find_read_only_disk(directory).filter(|_| action == pb::DiskAction::Undrain)
+    {
+        return Err(Error::bad_argument(format!(
+            "the disk {name} of {} can't be written: repair its file system, and restart the chunkserver",
+            server.own_id()
+        )));
+    }
     let disks = server.store.control_disks(directory, action, server.environment.clock.wall());
     if let Some(directory) = directory.filter(|_| disks.is_empty()) {
         let what = format!("{} has no working disk {directory:?}: see `gfs disk list`", server.own_id());

@@ -35,6 +35,11 @@ pub(crate) fn store_version(
     let grant = parse_grant(&request)?;
     let uuids = request.member_uuids.iter().map(parse_uuid).collect::<Result<_>>()?;
     let version = grant.version;
+    let read_only = server.store.is_on_read_only_disk(handle);
+    if read_only {
+        // Guard stored_before_stamp: the next start forgets the version, so it must be recognised as that of an older copy.
+        server.fence().check_stamps_are_known()?;
+    }
     let (file, index) = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
     let lineage = (request.file != 0).then_some(Lineage { file, index, supersedes_below: handle });
     let held = server.with_chunk_or_create(handle, |state| {
@@ -84,6 +89,7 @@ pub(crate) fn store_version(
         epoch,
         restored: held.restored,
         only_damaged,
+        read_only,
         adopted: held.adopted.raw(),
         serial: held.end.serial.raw(),
         doubted_length: server.store.may_lack_last_mutations(handle).then_some(held.end.length),

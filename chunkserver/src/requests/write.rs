@@ -402,6 +402,10 @@ fn apply_if_next(
 ) -> Result<Result<Option<Shared<Ticket>>, tokio::sync::oneshot::Receiver<()>>> {
     let replica = state.replica(chunk.handle)?;
     let turn = replica.decide_when_to_apply(request.version, request.serial)?;
+    if replica.grant().is_none() {
+        // Guard applied_before_stamp: an older copy of a directory may have forgotten that this version has ended.
+        server.fence().check_stamps_are_known()?;
+    }
     replica.mark_committed(request.version, request.committed);
     schedule_commit_mark(server, chunk.handle);
     match turn {

@@ -146,6 +146,8 @@ impl Groups {
     /// Lets a replica's copy on another disk take its place, unless it has changed meanwhile. Returns its length.
     pub(crate) fn switch_to_copy(&self, copied: Relocation) -> Result<u32> {
         let root = &self.root;
+        // The directory may be an older copy, whose replicas must not move before they are marked.
+        root.fence().check_stamps_are_known()?;
         let handle = copied.handle();
         let length = copied.length();
         let owner = self.owner_of(handle).ok_or(Error::NoSuchChunk { handle })?;

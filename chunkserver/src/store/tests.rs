@@ -31,6 +31,7 @@ mod full_log;
 mod idle_chunks;
 mod life_cycle;
 mod packs;
+mod read_only;
 mod relocate;
 mod shards;
 mod shared_files;

@@ -52,6 +52,16 @@ impl Store {
         self.inner.disks.len()
     }
 
+    pub(crate) fn is_on_read_only_disk(&self, handle: ChunkHandle) -> bool {
+        self.inner.disks.iter().any(|disk| disk.is_read_only && disk.has_chunk(handle))
+    }
+
+    /// The name of a read-only disk, among the one with this directory or among all.
+    pub(crate) fn find_read_only_disk(&self, directory: Option<&str>) -> Option<String> {
+        let mut names = self.inner.disks.iter().filter(|disk| disk.is_read_only).map(|disk| disk.name());
+        names.find(|name| directory.is_none_or(|directory| directory == name))
+    }
+
     /// Waits for no lock of a chunk, and for no disk.
     pub(crate) fn condition(&self, handle: ChunkHandle) -> Condition {
         self.find_disk(handle).map(|disk| disk.condition_of(handle)).unwrap_or_default()

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use gfs_memory_files::{Fault, FileOperation};
 use gfs_proto::{Error, Result};
+use rustix::io::Errno;
 
 use super::{CHUNK, Cluster, until};
 
@@ -69,6 +71,37 @@ async fn outdated_replica_is_used_if_no_newer_one_is_left() {
     cluster.kill(0).await;
     cluster.grant(2, &[2], &[2]).await.unwrap();
     assert_eq!(&cluster.read(2, 2).await[..], b"old ");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarted_member_applies_nothing_before_a_leader_answers() {
+    let mut cluster = Cluster::start(2).await;
+    cluster.grant(1, &[1, 2], &[]).await.unwrap();
+    cluster.stop(2).await;
+    cluster.master.0.lock().silent = true;
+    cluster.start_again(2).await;
+    let mutation = cluster.mutation(1);
+    let mut append = std::pin::pin!(cluster.append(1, &mutation, b"late"));
+    assert!(tokio::time::timeout(Duration::from_secs(1), &mut append).await.is_err());
+    cluster.master.0.lock().silent = false;
+    append.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn read_only_disk_stores_no_version_before_a_leader_answers() {
+    let mut cluster = Cluster::start(2).await;
+    cluster.grant(1, &[1], &[]).await.unwrap();
+    let mutation = cluster.mutation(1);
+    cluster.append(1, &mutation, b"last copy").await.unwrap();
+    cluster.stop(1).await;
+    cluster.servers[0].files.inject(Fault::new(&[FileOperation::Lock], Errno::ROFS));
+    cluster.master.0.lock().silent = true;
+    cluster.start_again(1).await;
+    assert!(matches!(cluster.grant(2, &[1, 2], &[1]).await, Err(Error::Busy { .. })));
+    cluster.master.0.lock().silent = false;
+    cluster.read(1, 1).await;
+    cluster.grant(2, &[1, 2], &[1]).await.unwrap();
+    assert_eq!(&cluster.read(2, 2).await[..], b"last copy");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

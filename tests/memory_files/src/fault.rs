@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 
 use rustix::io::Errno;
 
@@ -78,7 +79,7 @@ impl Fault {
             failures_left: u64::MAX,
         }
     }
-    /// Hits only paths that contain this text. For a rename, that is the new path.
+    /// Hits only paths that contain this text, in which `$` is the end of the path. For a rename, that is the new path.
     #[must_use]
     pub fn in_paths(self, part: &str) -> Self {
         Self { part: part.to_owned(), ..self }
@@ -98,6 +99,11 @@ impl Fault {
     pub fn times(self, failures: u64) -> Self {
         Self { failures_left: failures, ..self }
     }
+}
+
+pub(super) fn has_part(path: &Path, part: &str) -> bool {
+    let path = path.to_string_lossy();
+    part.strip_suffix('$').map_or_else(|| path.contains(part), |end| path.ends_with(end))
 }
 
 /// The faults of one machine.

@@ -269,7 +269,7 @@ impl MemoryFiles {
 
     /// Waits if a test blocks the operation, and fails if a fault hits it.
     fn begin(&self, operation: FileOperation, path: &Path) -> io::Result<()> {
-        let path_contains = |part: &str| path.to_string_lossy().contains(part);
+        let path_contains = |part: &str| fault::has_part(path, part);
         let gate = self.machine.lock().gate.clone();
         if let Some(gate) = gate
             && gate.blocked_path_part(operation).is_some_and(path_contains)
@@ -329,7 +329,7 @@ impl Machine {
     }
     /// Whether a path of the file contains `part`.
     fn path_contains(&self, node: u64, part: &str) -> bool {
-        self.names.iter().any(|(path, other)| *other == node && path.to_string_lossy().contains(part))
+        self.names.iter().any(|(path, other)| *other == node && fault::has_part(path, part))
     }
     fn used_bytes(&self) -> u64 {
         let used = |node| self.nodes.get(node).map_or(0, |node: &Inode| node.now.len() as u64);
@@ -376,6 +376,9 @@ impl Files for MemoryFiles {
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.begin(FileOperation::Rename, to)?;
+        if from == to {
+            return Ok(());
+        }
         let mut machine = self.machine.lock();
         let process = machine.process;
         machine.count_change(process)?;

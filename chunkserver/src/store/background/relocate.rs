@@ -60,9 +60,10 @@ pub(crate) fn fullest_and_emptiest_if_uneven(disks: &[DiskSpaceReport]) -> Optio
 }
 
 /// Whether a replica may move to another disk: it has all mutations, no grant is under way, and its file has all its data.
-fn can_move(state: &State) -> bool {
+/// On a read-only disk, a grant may be waiting for the move.
+fn can_move(from: &Disk, state: &State) -> bool {
     let Meta { version, adopted, partial, .. } = state.meta;
-    let is_whole = adopted == version && !partial && !state.restored;
+    let is_whole = (adopted == version || from.is_read_only) && !partial && !state.restored;
     let is_stored = state.created || state.meta.packed.is_some() || state.length() == 0;
     !state.removed && is_whole && is_stored && state.overlays.is_empty() && state.sync_waiters.is_empty()
 }
@@ -78,7 +79,7 @@ pub(crate) fn copy_to_disk(
     let bad = from.damaged.of(chunk.handle);
     let meta = {
         let state = chunk.state.lock();
-        if !can_move(&state) || !bad.unreadable.is_empty() {
+        if !can_move(from, &state) || !bad.unreadable.is_empty() {
             return Ok(None);
         }
         state.meta.clone()
@@ -167,7 +168,7 @@ impl Relocation {
                 (now.version, now.adopted, now.content.serial, now.content.length)
                     == (self.meta.version, self.meta.adopted, self.meta.content.serial, self.length())
             };
-            if !can_move(&state)
+            if !can_move(&self.from, &state)
                 || !is_same(&state.meta)
                 || self.from.damaged.of(self.chunk.handle) != self.bad
             {

@@ -80,11 +80,12 @@ impl Store {
             let directory = lock_directory(&files, path)?;
             // An empty mount point, or another server's disk, would end the start with an error.
             let is_own = directory.identity.as_ref().is_some_and(|identity| identity.uuid == own.uuid);
-            if !is_own || table::load(&*files, path, |_, _| ())?.is_none() {
+            let files = &directory.unwatched_files;
+            if !is_own || table::load(&**files, path, |_, _| ())?.is_none() {
                 return Ok(false);
             }
             let recovery = Recovery {
-                files: &*files,
+                files: &**files,
                 directory: path,
                 segment_sizes: SegmentSizes::new(options),
                 boot_id: files

@@ -6,6 +6,8 @@ pub(crate) mod chunk_file_names;
 pub(crate) mod detach;
 mod late;
 pub(crate) mod open;
+mod overlay;
+mod read_only;
 pub(crate) mod recover;
 mod replayed_chunks;
 pub(crate) mod stamps;

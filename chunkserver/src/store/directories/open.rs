@@ -12,6 +12,8 @@ use gfs_proto::work::Workers;
 use parking_lot::{Mutex, RwLock};
 
 use super::late::lock_those_that_answer;
+use super::overlay::OverlayFiles;
+use super::read_only::why_read_only;
 use super::recover::{RecoveredDisk, Recovery};
 use super::volumes::MergedVolumes;
 use crate::disk_calls::AdaptiveDiskCalls;
@@ -60,6 +62,9 @@ pub(super) struct LockedDirectory {
     /// The files of this disk, and what watches them.
     files: Arc<dyn Files>,
     calls: Arc<DiskCalls>,
+    pub(super) unwatched_files: Arc<dyn Files>,
+    /// Why the directory can't be written. Its files then keep all changes in memory.
+    why_read_only: Option<io::Error>,
     pub(super) identity: Option<IdentityFile>,
     history: History,
 }
@@ -134,11 +139,10 @@ pub(crate) fn open(
         // Write the identity files only after every directory has its first checkpoint. A directory with an
         // identity but no checkpoint must then have been emptied; an interrupted first start can't leave it like
         // that.
-        let saved = identity.save_if_changed(&**files, &path);
-        let saved =
-            saved.and_then(|()| directory.mark_restored_and_add_stamp(&**files, &mut recovered, stamp));
+        let saved = identity.save_if_changed(&*directory.unwatched_files, &path);
+        let saved = saved.and_then(|()| directory.mark_restored_and_add_stamp(&mut recovered, stamp));
         let started =
-            saved.and_then(|()| start_disk(directory, options.clone(), files, recovered, open_files, life));
+            saved.and_then(|()| start_disk(directory, options.clone(), recovered, open_files, life));
         match started {
             Ok((disk, working)) => {
                 threads.push((disk.clone(), working));
@@ -207,13 +211,18 @@ fn tolerate_only_disk_failure(path: &Path, error: Error) -> Result<DiskSpaceRepo
     Ok(DiskSpaceReport { directory: path.to_owned(), failure, ..DiskSpaceReport::default() })
 }
 
-pub(super) fn lock_directory(unwatched: &Arc<dyn Files>, path: &Path) -> Result<LockedDirectory> {
-    let files = &**unwatched;
+pub(super) fn lock_directory(files: &Arc<dyn Files>, path: &Path) -> Result<LockedDirectory> {
     let disk = || path.display().to_string();
     let failed = |error| Error::failed(path, "opening", &error);
     files.create_directory(path).map_err(failed)?;
-    let lock = files.lock(&path.join(LOCK_NAME)).map_err(failed)?;
-    let lock = lock.ok_or_else(|| Error::Locked { disk: disk() })?;
+    let lock = files.lock(&path.join(LOCK_NAME));
+    let why_read_only = why_read_only(&**files, path, lock.as_ref().err());
+    let unwatched_files: Arc<dyn Files> =
+        if why_read_only.is_some() { Arc::new(OverlayFiles::new(files.clone())) } else { files.clone() };
+    let files = &*unwatched_files;
+    let lock =
+        if lock.is_err() && why_read_only.is_some() { files.lock(&path.join(LOCK_NAME)) } else { lock };
+    let lock = lock.map_err(failed)?.ok_or_else(|| Error::Locked { disk: disk() })?;
     let identity = IdentityFile::load(files, path)?;
     if identity.is_none() && belongs_to_a_master(files, path).map_err(failed)? {
         let reason = "it is a master's data directory: give the chunkserver a directory of its own".into();
@@ -232,19 +241,15 @@ pub(super) fn lock_directory(unwatched: &Arc<dyn Files>, path: &Path) -> Result<
     files.sync_directory(path).map_err(failed)?;
     let history = History::load(files, path)?;
     let calls = Arc::new(DiskCalls::default());
-    let files = Arc::new(WatchedFiles { files: unwatched.clone(), calls: calls.clone() });
-    Ok(LockedDirectory { path: path.to_owned(), lock, files, calls, identity, history })
+    let files = Arc::new(WatchedFiles { files: unwatched_files.clone(), calls: calls.clone() });
+    let path = path.to_owned();
+    Ok(LockedDirectory { path, lock, files, calls, unwatched_files, why_read_only, identity, history })
 }
 
 impl LockedDirectory {
     /// Flags the replicas that come from an older copy of the directory as `restored`, unless a grant has since
     /// compared them with other members. Also adds this start's stamp to the directory's list of stamps, and saves it.
-    fn mark_restored_and_add_stamp(
-        &mut self,
-        files: &dyn Files,
-        recovered: &mut RecoveredDisk,
-        stamp: Uuid,
-    ) -> Result<()> {
+    fn mark_restored_and_add_stamp(&mut self, recovered: &mut RecoveredDisk, stamp: Uuid) -> Result<()> {
         let restored = self.history.restored_replicas();
         let mut left = Vec::new();
         for (handle, adopted) in restored {
@@ -261,7 +266,7 @@ impl LockedDirectory {
         self.history.set_restored_replicas(left);
         self.history.may_have_lost_writes |= recovered.may_have_lost_writes;
         self.history.add_start_stamp(stamp);
-        let saved = self.history.save(files, &self.path);
+        let saved = self.history.save(&*self.unwatched_files, &self.path);
         saved.map_err(|error| Error::failed(&self.path, "writing the data directory's history file", &error))
     }
 }
@@ -357,11 +362,11 @@ fn check_or_create_identities(
 fn start_disk(
     directory: LockedDirectory,
     options: Options,
-    files: &Arc<dyn Files>,
     recovered: RecoveredDisk,
     open_files: OpenFileLimits,
     life: u64,
 ) -> Result<(Arc<Disk>, threads::DiskThreads)> {
+    let files = &directory.unwatched_files;
     let failure = Arc::new(OnceLock::new());
     let work = Arc::new(WorkQueue::default());
     let keeper = work.clone();
@@ -412,6 +417,7 @@ fn start_disk(
         files: directory.files.clone(),
         calls: directory.calls,
         failure,
+        is_read_only: directory.why_read_only.is_some(),
         wants_probe: AtomicBool::new(false),
         hangs: AtomicBool::new(false),
         is_given_up: AtomicBool::new(false),
@@ -438,6 +444,7 @@ fn start_disk(
         stamped_at: AtomicU64::new(recovered.next_sequence),
         lock: Mutex::new(Some(directory.lock)),
     });
+    directory.why_read_only.iter().for_each(|cause| disk.drain_as_read_only(cause));
     disk.restore_marks_of_wrong_shards();
     let threads = threads::start(&disk).map_err(|error| Error::failed(&path, "starting threads", &error))?;
     Ok((disk, threads))
@@ -469,13 +476,13 @@ fn remove_duplicate_replicas(disks: &[Arc<Disk>]) {
 }
 
 fn remove_worse_replica(both: [(&Arc<Disk>, Arc<Chunk>); 2]) {
-    let quality = |chunk: &Chunk| {
+    let quality = |(disk, chunk): &(&Arc<Disk>, Arc<Chunk>)| {
         let it = chunk.replica_state();
-        (it.version, !it.partial, it.adopted, it.serial, it.length, !it.corrupt)
+        (it.version, !it.partial, it.adopted, it.serial, it.length, !disk.is_read_only, !it.corrupt)
     };
     let [one, other] = both;
     let [(worse, less), (better, more)] =
-        if quality(&one.1) < quality(&other.1) { [one, other] } else { [other, one] };
+        if quality(&one) < quality(&other) { [one, other] } else { [other, one] };
     let fail = |disk: &Disk, error: Error| {
         // Stop the disk: if both replicas stayed, lookups could find either of them.
         drop(disk.fail("removing a duplicate replica", &io::Error::other(error.to_string())));

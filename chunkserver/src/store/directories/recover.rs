@@ -30,7 +30,7 @@ use crate::store::disk::chunk_table::{ChunkTable, Slot};
 use crate::store::disk::idle_chunk::IdleChunk;
 use crate::store::disk::pack::list_packs;
 use crate::store::files::{File, Files, Open};
-use crate::store::formats::records::{Change, Meta, Record, TableEntry, TableHeader};
+use crate::store::formats::records::{COUNT_MAX, Change, Meta, Record, TableEntry, TableHeader};
 use crate::store::formats::stamp_history::History;
 use crate::store::formats::table::{self, LoadedTables, TableWriter, Tables};
 use crate::store::log::segment::{Replay, Segment, Segments, segment_name, segment_path};
@@ -250,7 +250,7 @@ impl Recovery<'_> {
         names: &ChunkFileNames,
         keeps_unused: bool,
     ) -> io::Result<u64> {
-        let discard = |path: &Path| {
+        let try_discard = |path: &Path| {
             if !keeps_unused {
                 return self.files.remove(path);
             }
@@ -258,15 +258,24 @@ impl Recovery<'_> {
             tracing::warn!(path = %kept.display(), "keeping a file that the damaged log record may refer to: remove it if `gfs fsck` finds nothing lost");
             self.files.rename(path, &kept)
         };
+        let discard = |path: &Path| match try_discard(path) {
+            Err(error) if is_device_error(&error) => {
+                tracing::warn!(path = %path.display(), %error, "removing an unused file failed: check the file system");
+                Ok(())
+            }
+            discarded => discarded,
+        };
         let mut packs = BTreeSet::new();
         let used = chunks.storage().map(|(handle, generation, place)| {
             packs.extend(place.map(|place| place.pack));
             (handle, generation)
         });
         let generation = names.discard_unused(used, self.directory, discard)?;
-        for unused in list_packs(self.files, self.directory)?.into_iter().filter(|pack| !packs.contains(pack))
-        {
-            discard(&pack_path(self.directory, unused))?;
+        for pack in list_packs(self.files, self.directory)? {
+            // An unused pack may stay, so its number is not used again either.
+            if pack <= COUNT_MAX && packs.insert(pack) {
+                discard(&pack_path(self.directory, pack))?;
+            }
         }
         Ok(generation.max(packs.last().map_or(0, |last| last + 1)))
     }

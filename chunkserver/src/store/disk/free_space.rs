@@ -143,7 +143,9 @@ impl Disk {
         free.is_some_and(|free| free <= INODES_RESERVED / 2)
     }
 
+    /// The space for new content. Fails if the disk takes none.
     pub(crate) fn space(&self) -> Result<Space> {
+        self.check_writable()?;
         self.files.space(&self.directory).map_err(|error| self.handle_error("reading the free space", &error))
     }
 

@@ -144,6 +144,15 @@ impl HealthState {
 }
 
 impl Disk {
+    /// Has the replicas of a read-only disk moved away, and shows the disk as failing.
+    pub(crate) fn drain_as_read_only(&self, cause: &io::Error) {
+        tracing::error!(disk = %self.name(), %cause, "disk can't be written: reading its replicas, and moving them to other disks; \
+            repair its file system or replace it");
+        self.health.count_io_error("opening for writing", cause);
+        let record = &mut self.health.state.lock().record;
+        (record.is_draining, record.is_failing) = (true, true);
+    }
+
     pub(crate) fn judge_health(&self, now: UnixMs) {
         let mut state = self.health.state.lock();
         if state.judge(now) {

@@ -59,6 +59,8 @@ pub(crate) struct Disk {
     /// Watches `files`.
     pub(crate) calls: Arc<DiskCalls>,
     pub(crate) failure: FirstFailure,
+    /// The disk can't be written. What its log and its tables record is lost when the store closes, so it takes no new content.
+    pub(crate) is_read_only: bool,
     pub(crate) health: Health,
     pub(crate) damaged: DamagedReplicas,
     /// Set by an error of the device on the way to a write. The keeper then writes to the log, which stops a dead disk.
@@ -123,6 +125,17 @@ impl Disk {
 
     pub(crate) fn check_not_failed(&self) -> Result<()> {
         self.failure.get().map_or(Ok(()), |error| Err(error.clone()))
+    }
+
+    /// Guard applied_in_memory: call this before a replica gets bytes or a mutation.
+    pub(crate) fn check_writable(&self) -> Result<()> {
+        if self.is_read_only {
+            return Err(Error::Io {
+                disk: self.name(),
+                cause: "it is read-only: see `gfs disk list`".into(),
+            });
+        }
+        Ok(())
     }
 
     /// Stops the disk for good. After a failed sync or write the disk may lack bytes that we count as
@@ -351,6 +364,7 @@ impl Disk {
         if data.is_empty() {
             return Ok(());
         }
+        self.check_writable()?;
         if !state.created {
             self.check_inodes(Reservation::Replica)?;
         }

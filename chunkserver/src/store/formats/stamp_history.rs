@@ -20,7 +20,7 @@ use super::table;
 use crate::store::files::{Files, Open, read_all};
 use crate::store::types::error::{Error, Result, is_device_error, with_retries};
 
-const NAME: &str = "history";
+pub(crate) const NAME: &str = "history";
 const TEMPORARY: &str = "history.new";
 const TITLE: &str = "gfs-history";
 const FORMAT: u32 = 1;

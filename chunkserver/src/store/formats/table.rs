@@ -96,12 +96,10 @@ impl<'a> TableWriter<'a> {
 }
 
 fn remove_tables_before(files: &dyn Files, directory: &Path, number: u64) -> io::Result<()> {
-    for name in files.list(directory)? {
-        if table_number(&name).is_some_and(|other| other < number) {
-            files.remove(&directory.join(name))?;
-        }
-    }
-    Ok(())
+    let mut names = files.list(directory)?;
+    names.retain(|name| table_number(name).is_some_and(|other| other < number));
+    // A table that can't be removed must not keep the others.
+    names.iter().map(|name| files.remove(&directory.join(name))).fold(Ok(()), io::Result::and)
 }
 
 /// Reads the newest full table and the tables after it. `None` if there is no table. `keep` gets the metadata of each chunk, and

@@ -28,6 +28,8 @@ const SECTOR_ATTEMPTS: usize = 4;
 /// After this many bad sectors, [`Segment::readable_parts`] skips twice as far. In a segment of 64 MiB, it tries at most 161 bad sectors.
 const FAILURES_PER_DOUBLING: u32 = 16;
 
+pub(crate) const SEGMENT_PREFIX: &str = "log-";
+
 /// The files of a log, by the numbers in their names.
 pub(crate) type Segments = BTreeMap<usize, Arc<Segment>>;
 
@@ -374,7 +376,7 @@ fn for_each_part(bytes: &[u8], life: u64, mut found: impl FnMut(u64, PartHead)) 
 }
 
 pub(crate) fn segment_name(index: usize) -> String {
-    format!("log-{index:02}")
+    format!("{SEGMENT_PREFIX}{index:02}")
 }
 pub(crate) fn segment_path(directory: &Path, index: usize) -> PathBuf {
     directory.join(segment_name(index))

@@ -53,6 +53,7 @@ enum WritePath {
 }
 
 pub(crate) fn apply(disk: &Arc<Disk>, chunk: &Arc<Chunk>, mutation: &Mutation) -> Result<Ticket> {
+    disk.check_writable()?;
     let limit = disk.options.chunk_bytes_max.raw();
     let mut path = choose_write_path(&chunk.lock(), mutation);
     loop {

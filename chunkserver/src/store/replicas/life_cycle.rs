@@ -99,6 +99,7 @@ pub(super) fn replace_content(
     meta: Meta,
     replacement: Option<&Replacement>,
 ) -> Result<ReplicaState> {
+    disk.check_writable()?;
     let old = disk.storage_of(chunk, &state);
     let waiters = std::mem::take(&mut state.sync_waiters);
     state.meta = meta;

@@ -58,6 +58,8 @@ pub(crate) enum Setback {
     Restarted(Error),
     /// The base of this version lacks a block that a live member outside it may have: prepare anew with all members.
     LacksBlocks(ChunkVersion),
+    /// All members of this version have read-only disks: prepare anew with a joiner.
+    ReadOnlyDisks(ChunkVersion, Vec<ServerId>),
     /// These shards could not be named at this version: prepare anew without them. Their servers may keep other pieces.
     Shards(ChunkVersion, Vec<PlacedShard>),
     /// This driver gives up.
@@ -69,6 +71,8 @@ pub(crate) struct EarlierAttempts {
     /// Servers that must not be members with a replica.
     pub(super) avoid: BTreeSet<ServerId>,
     pub(super) failed_shards: BTreeSet<PlacedShard>,
+    /// Servers whose replicas are on read-only disks.
+    with_read_only_disk: BTreeSet<ServerId>,
     /// A pending grant that must not be resumed.
     unusable_version: Option<ChunkVersion>,
 }
@@ -154,6 +158,10 @@ impl GrantDriver {
                     past.avoid.clear();
                     past.unusable_version = Some(version);
                 }
+                Setback::ReadOnlyDisks(version, servers) => {
+                    past.with_read_only_disk.extend(servers);
+                    past.unusable_version = Some(version);
+                }
                 Setback::Shards(version, failed) => {
                     past.failed_shards.extend(failed);
                     past.unusable_version = Some(version);
@@ -191,7 +199,7 @@ impl GrantDriver {
         }
         if !self.can_resume(&chunk, options, past) {
             let older = self.older.find_usable(reign, &chunk, options, avoid).await?;
-            match self.prepare_grant(reign, &chunk, options, avoid, &older).await {
+            match self.prepare_grant(reign, &chunk, options, past, &older).await {
                 // There are too few servers for writes, so make a grant that only allows reads.
                 Err(Setback::End(error @ Error::NotEnoughServers { .. }))
                     if chunk.confirmed != ChunkVersion::NONE =>
@@ -200,7 +208,7 @@ impl GrantDriver {
                         return Err(Setback::End(error));
                     }
                     let read_only = GrantOptions { writer: false, for_client: false, ..options.clone() };
-                    self.prepare_grant(reign, &chunk, &read_only, avoid, &older).await?;
+                    self.prepare_grant(reign, &chunk, &read_only, past, &older).await?;
                     self.complete_pending_grant(reign, handle, &read_only).await?;
                     return Err(Setback::End(error));
                 }
@@ -248,9 +256,10 @@ impl GrantDriver {
         reign: &Reign,
         chunk: &Chunk,
         options: &GrantOptions,
-        avoid: &BTreeSet<ServerId>,
+        EarlierAttempts { avoid, with_read_only_disk, .. }: &EarlierAttempts,
         older: &[(ServerId, String)],
     ) -> Result<(), Setback> {
+        let options = &options.clone().replacing(with_read_only_disk);
         let fresh = chunk.confirmed == ChunkVersion::NONE;
         let writer = options.writer && older.is_empty();
         let choice = self.context.soft.with(|cluster, view, now| {
@@ -268,6 +277,13 @@ impl GrantDriver {
             Ok::<_, Error>(choice)
         })?;
         let ChosenMembers { members, base, primary } = choice;
+        if members.iter().all(|server| with_read_only_disk.contains(server)) {
+            let what = format!(
+                "chunk {} is only on read-only disks. Until you add a chunkserver or repair a disk, the cluster",
+                chunk.handle
+            );
+            return Err(Error::Busy { what }.into());
+        }
         if members.len() == 1 && !writer {
             self.undecided.check_none_is_published(&self.context, reign, chunk, primary, options).await?;
         }
@@ -369,6 +385,14 @@ impl GrantDriver {
         let (base, joiners): (Vec<ServerId>, Vec<ServerId>) =
             pending.members.iter().partition(|at| is_base(at));
         let replies = self.store_version_on(reign, chunk, pending, readers, &base).await?;
+        // Guard confirmed_in_memory: after a restart of these members, no replica would have the confirmed version.
+        // An operator's decision allows no joiner, and can be repeated.
+        if joiners.is_empty()
+            && replies.iter().all(|reply| reply.read_only)
+            && !is_accepted(&self.context, chunk, pending)?
+        {
+            return Err(Setback::ReadOnlyDisks(pending.version, base));
+        }
         self.check_base_needs_no_other(reign, chunk, pending, &replies).await?;
         let point_of = |it: &pb::StoreVersionReply| Point {
             version: ChunkVersion::from_raw(it.adopted),

@@ -50,6 +50,15 @@ impl GrantOptions {
         self.avoid = avoid;
         self
     }
+
+    /// Lets other servers join in place of these members, if there are any.
+    pub(crate) fn replacing(mut self, members: &BTreeSet<ServerId>) -> Self {
+        if !members.is_empty() {
+            self.leaves.extend(members);
+            self.wanted_members = WantedMembers::Goal;
+        }
+        self
+    }
 }
 
 /// The servers that a grant can use.
@@ -102,7 +111,9 @@ fn choose_wanted_members(
         current.retain(|(server, _)| cluster.servers.may_have_replica(*server, chunk.handle));
     }
     // Without a current member the chunk is unreadable until this grant ends, so don't spend time on clones.
-    let wanted_members = if current.is_empty() { WantedMembers::Survivors } else { options.wanted_members };
+    // But an older replica that has to leave needs a joiner.
+    let is_urgent = current.is_empty() && !older.iter().any(|(server, _)| options.leaves.contains(server));
+    let wanted_members = if is_urgent { WantedMembers::Survivors } else { options.wanted_members };
     let handle = chunk.handle;
     let has_gaps =
         cluster.servers.count_gaps(&current.iter().map(|(server, _)| *server).collect::<Vec<_>>(), handle)

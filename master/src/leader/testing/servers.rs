@@ -66,6 +66,7 @@ pub(in crate::leader) struct Servers {
     corrupt: Mutex<BTreeSet<u64>>,
     /// Servers whose replicas may lack their last mutations.
     damaged_logs: Mutex<BTreeSet<u64>>,
+    read_only_disks: Mutex<BTreeSet<u64>>,
     /// Copies, each with the file for which it was made.
     pub(super) copies: Mutex<BTreeMap<u64, EntryId>>,
     /// By chunk and server: the last version for which the server was told to refuse readers of earlier ones.
@@ -110,6 +111,9 @@ impl Servers {
     }
     pub(in crate::leader) fn corrupt_first_block(&self, server: u64) {
         self.corrupt.lock().insert(server);
+    }
+    pub(in crate::leader) fn make_disk_read_only(&self, server: u64) {
+        self.read_only_disks.lock().insert(server);
     }
     pub(in crate::leader) fn damage_log(&self, server: u64) {
         self.damaged_logs.lock().insert(server);
@@ -234,6 +238,7 @@ impl Orders for Servers {
                 partial: partial || only_damaged,
                 only_damaged,
                 doubted_length: is_doubted.then(|| length_on(target.server)),
+                read_only: self.read_only_disks.lock().contains(&target.server.raw()),
                 epoch: 1,
                 adopted,
                 ..Default::default()

@@ -44,6 +44,10 @@ pub trait Lock: Send + Sync {}
 /// Directories and files. Changes of names are durable only after [`Files::sync_directory`].
 pub trait Files: Send + Sync {
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>>;
+    /// Opens an existing file for reading only, which a read-only filesystem allows too.
+    fn open_read_only(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        self.open(path, Open::Existing)
+    }
     /// Like [`File::read_at`], but from the device and not from the page cache, which it leaves as it is. The offset is a
     /// multiple of 4 KiB.
     fn read_from_device(&self, path: &Path, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
@@ -200,6 +204,9 @@ impl Files for RealFiles {
         let create = how == Open::Create;
         let file = fs::OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)?;
         Ok(Arc::new(RealFile(file)))
+    }
+    fn open_read_only(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        Ok(Arc::new(RealFile(fs::File::open(path)?)))
     }
     fn read_from_device(&self, path: &Path, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         match read_directly(path, buffer, offset) {

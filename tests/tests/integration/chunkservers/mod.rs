@@ -9,6 +9,7 @@ pub(crate) mod disks;
 pub(crate) mod drains;
 pub(crate) mod fsck;
 pub(crate) mod healing;
+pub(crate) mod read_only_disks;
 pub(crate) mod slow_members;
 pub(crate) mod space;
 pub(crate) mod stops;

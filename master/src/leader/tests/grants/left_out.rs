@@ -91,6 +91,28 @@ async fn members_with_damaged_logs_wait_for_an_intact_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn grant_needs_a_member_with_a_writable_disk() {
+    // Guard confirmed_in_memory.
+    for (servers, read_only, is_confirmed) in [(3, 2, true), (3, 3, false), (4, 3, true)] {
+        let stage = Stage::new(servers);
+        let handle = stage.leased_chunk().await;
+        let before = stage.chunk(handle);
+        let read_only: Vec<ServerId> = before.members[..read_only].to_vec();
+        read_only.iter().for_each(|server| stage.servers.make_disk_read_only(server.raw()));
+        for _ in 0..3 {
+            let granted = stage.parts.grants.run_or_await_grant(&stage.reign, handle, without(&[]));
+            assert_eq!(stage.during(granted).await.0.is_ok(), is_confirmed);
+        }
+        let after = stage.chunk(handle);
+        if is_confirmed {
+            assert!(after.members.iter().any(|server| !read_only.contains(server)), "{after:?}");
+        } else {
+            assert_eq!((after.confirmed, after.version), (before.confirmed, before.version.next()));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn member_that_really_lacks_the_block_is_left_out() {
     for lack in LACKS {
         let (stage, handle) = stage_with_report(lack).await;

@@ -204,3 +204,17 @@ async fn replicas_that_moved_after_the_backup_are_found() {
     let trace = stage.servers.trace();
     assert!(!trace.lines().any(|line| line.starts_with("s4: store") && line.contains("base")), "{trace}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn older_replica_on_a_read_only_disk_gets_a_joiner() {
+    let stage = Stage::new(4);
+    let handle = reported_chunk(&stage).await;
+    set(&stage, Mood::Dead, &[1, 2, 4]);
+    stage.pass(Duration::from_secs(4)).await;
+    stage.parts.primaries.ensure_active_primary(&stage.reign, handle).await.unwrap_err();
+    set(&stage, Mood::Dead, &[3]);
+    set(&stage, Mood::Well, &[1, 4]);
+    stage.servers.make_disk_read_only(1);
+    repair(&stage).await;
+    assert_eq!(stage.chunk(handle).members, [server(1), server(4)]);
+}

@@ -43,6 +43,16 @@ async fn carry_out(stage: &Stage, handle: ChunkHandle, version: ChunkVersion) ->
 }
 
 #[tokio::test(start_paused = true)]
+async fn replica_on_a_read_only_disk_can_be_accepted() {
+    let stage = Stage::new(3);
+    let handle = waiting_chunk(&stage).await;
+    stage.servers.make_disk_read_only(2);
+    let version = accept(&stage, handle, 1, 2).unwrap();
+    stage.during(carry_out(&stage, handle, version)).await.0.unwrap();
+    expect!["c1 v2 confirmed v2 on [s2]"].assert_eq(&show(&stage, handle));
+}
+
+#[tokio::test(start_paused = true)]
 async fn accepted_replica_is_copied_to_the_other_members() {
     let stage = Stage::new(4);
     let handle = waiting_chunk(&stage).await;
