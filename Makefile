@@ -11,6 +11,10 @@ TARGET = $(or $(CARGO_TARGET_DIR),target)
 PREFIX ?= /usr/local
 # .ci/setup installs some programs there.
 export PATH := $(PATH):$(abspath $(TARGET))/tools/bin
+# One code generation unit for each crate (Cargo.toml) takes the least CPU time, but would leave most of many cores idle.
+ifeq ($(shell test "$$(nproc)" -ge 8 && echo many),many)
+export CARGO_PROFILE_RELEASE_CODEGEN_UNITS ?= 16
+endif
 
 .PHONY: help help-all setup setup-tests build build-kube python demo install optimised package check-package check-install docs
 .PHONY: test test-all test-secured test-in-volume test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
