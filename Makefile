@@ -66,7 +66,7 @@ Check a release
   make test-s3-clients  real S3 clients; needs Python, iproute2 and micromamba (CLIENTS=NAME for one; OPEN=1: unsecured)
   make test-s3-ceph     Ceph's S3 tests; S3_TESTS=DIRECTORY names a clone of them
   make test-hadoop      the connector with Spark and Iceberg, and against HDFS; needs JDK 17, Python and micromamba
-  make test-ui          clicks through the web UI, and takes screenshots; needs Chromium and npm (PARTS=NAME for one)
+  make test-ui          clicks through the web UI, and takes screenshots; needs Chromium and Node.js 26 (PARTS=NAME for one)
   make posix            pjdfstest, fsx, fio and a build on the mount while servers are killed; needs root and /dev/fuse
                         (XFSTESTS=DIRECTORY, a clone of xfstests, adds its tests of locks; OPEN=1: unsecured)
   make kubernetes       the chart and the driver on five nodes; needs root, Debian and micromamba (ONLY="NAME.." for some)

@@ -17,7 +17,7 @@ concurrency:
 
 env:
   # The only place that pins the toolchain: a new clippy must not break CI, and users build with the one they have.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
   CARGO_TARGET_DIR: ${{ github.workspace }}/target
 
 jobs:

@@ -109,7 +109,7 @@ fn build_with(target: Option<&String>) -> io::Result<()> {
 /// The directory of RocksDB in the normal build.
 fn rocksdb() -> Option<PathBuf> {
     let program = std::env::current_exe().ok()?;
-    let builds = std::fs::read_dir(program.parent()?.join("build")).ok()?;
+    let builds = std::fs::read_dir(program.parent()?.join("build/librocksdb-sys")).ok()?;
     builds
         .filter_map(|build| Some(build.ok()?.path().join("out")))
         .find(|out| out.join("librocksdb.a").exists())

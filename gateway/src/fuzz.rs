@@ -10,7 +10,7 @@ use gfs_fuzz::{Dice, Target};
 use http_body_util::BodyExt;
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Uri};
-use s3s::dto::{BucketLifecycleConfiguration, CORSConfiguration, NotificationConfiguration, TimestampFormat};
+use s3s::dto::{BucketLifecycleConfiguration, CORSConfiguration, NotificationConfiguration};
 use s3s::xml::Deserialize as _;
 use s3s::{S3Error, S3ErrorCode};
 use serde::Serialize;
@@ -160,8 +160,8 @@ fn records(data: &[u8]) {
     read_back::<DirectoryKind>(data);
     let upload = read_back::<UploadRecord>(data).map(|upload| upload.headers);
     for headers in [read_back::<StoredHeaders>(data), upload].into_iter().flatten() {
-        if let Some(date) = headers.expires.and_then(get_object::timestamp_from_seconds) {
-            date.format(TimestampFormat::HttpDate, &mut Vec::new()).unwrap();
+        if let Some(date) = headers.expires.and_then(get_object::http_date_from_seconds) {
+            assert!(date.ends_with(" GMT"), "{date}");
         }
     }
     if let Some(content) = read_back::<ContentRecord>(data) {
@@ -206,7 +206,7 @@ fn answers(data: &[u8]) {
         let answer = S3Error::with_message(S3ErrorCode::NoSuchKey, name.clone()).to_http_response().unwrap();
         let body = responses::finalize_response(answer, operation, "A1").into_body().collect();
         let text = String::from_utf8(body.now_or_never().unwrap().unwrap().to_bytes().to_vec()).unwrap();
-        let is_allowed = |letter| matches!(letter, '\t' | '\n' | ' '..='\u{fdcf}' | '\u{fdd1}'..='\u{fffd}' | '\u{10000}'..);
+        let is_allowed = |letter| matches!(letter, '\t' | '\n' | ' '..='\u{fffd}' | '\u{10000}'..);
         assert!(text.chars().all(is_allowed) && text.matches("<RequestId>").count() == 1, "{text:?}");
     }
 }

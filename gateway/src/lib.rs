@@ -73,6 +73,7 @@ use crate::mapping::object_paths::BucketRoot;
 use crate::metrics::Metrics;
 use crate::operations::dispatch::S3Api;
 use crate::s3s_fixes::requests::{CorrectingRoute, XML_BYTES_MAX};
+use crate::s3s_fixes::responses::WithPreparedErrors;
 use crate::settings::cache::SettingsCache;
 use crate::storage::object_store::ObjectStore;
 use crate::transfer::memory_pool::MemoryPool;
@@ -204,7 +205,7 @@ fn spawn_tasks(
 fn build_service(config: &Config, users: Arc<UserConnections>, keys: KeyCache) -> S3Service {
     let mut executing = service_builder(config, keys.clone());
     let authorizer = Arc::new(Authorizer::new(users, config.proxies.clone()));
-    executing.set_access(RequestCheck);
+    executing.set_access(WithPreparedErrors(RequestCheck));
     let mut verifying = service_builder(config, keys.clone());
     let scheme = config.scheme();
     let domains = BucketDomains::new(&config.domains);
@@ -219,6 +220,15 @@ fn service_builder(config: &Config, keys: KeyCache) -> S3ServiceBuilder {
     limits.post_object_max_file_size = 0;
     // As in MinIO, the key `/a` means `a`. This happens before the request is decided.
     limits.normalize_forward_slash_path = true;
+    // All requests take a custom route. The operations have limits of their own.
+    limits.custom_route_max_body_size = None;
+    limits.put_object_max_size = None;
+    // The checks of a request rely on its ordinary parameters, so `x-id` must not choose another operation.
+    limits.operation_id_routing = false;
+    // An upload without a length is refused, instead of emptying the object.
+    limits.normalize_content_length = false;
+    // `date_header` adds it. One that the client has sent needs a signature all the same.
+    limits.unsigned_amz_header_allowlist = vec!["x-amz-date".into()];
     let mut builder = S3ServiceBuilder::new(S3Api { disks_encrypted: config.disks_encrypted });
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(limits))));
     builder.set_auth(keys);

@@ -12,7 +12,7 @@ use gfs_client::fs::{self, ErrorKind, File, Gfs};
 use gfs_proto::coding::Code;
 use gfs_tests::{TIMEOUT, eventually, set_code, wait_until_coded};
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::time::sleep;
 
 const FILES_PER_DIRECTORY: usize = 4;

@@ -12,6 +12,8 @@ mod runtime;
 mod undelete;
 mod versions;
 
+use gfs_features as _;
+
 #[pyo3::pymodule(name = "_native", gil_used = true)]
 mod native {
     #[pymodule_export]

@@ -43,10 +43,7 @@ pub fn program(name: &str) -> Result<PathBuf> {
     if let Some(path) = std::env::var_os(format!("{}_BIN", name.replace('-', "_").to_uppercase())) {
         return Ok(path.into());
     }
-    let executable = std::env::current_exe()?;
-    let folder = executable.parent().context("this executable has no directory")?;
-    // Test executables are in target/PROFILE/deps, programs in target/PROFILE.
-    let folder = if folder.ends_with("deps") { folder.parent().unwrap_or(folder) } else { folder };
+    let folder = programs_folder()?;
     if let (Some(cargo), Some(root)) = (std::env::var_os("CARGO"), workspace()) {
         // Build the program in the profile of this executable. Don't pass `--package`: cargo would then
         // choose other features for the dependencies.
@@ -71,6 +68,18 @@ pub fn program(name: &str) -> Result<PathBuf> {
         bail!("{} is missing: build it with `cargo build --release --bin {name}`", binary.display());
     }
     Ok(binary)
+}
+
+/// The folder `target/PROFILE`, or wherever else this program is.
+///
+/// # Errors
+/// The path of this executable is unknown.
+pub fn programs_folder() -> Result<PathBuf> {
+    let executable = std::env::current_exe()?;
+    let folder = executable.parent().context("this executable has no directory")?;
+    // Test executables are in target/PROFILE/build/PACKAGE/HASH/out.
+    let build = folder.ancestors().nth(3).filter(|build| folder.ends_with("out") && build.ends_with("build"));
+    Ok(build.and_then(Path::parent).unwrap_or(folder).to_owned())
 }
 
 fn workspace() -> Option<PathBuf> {

@@ -21,7 +21,7 @@ mod slow_disks;
 mod two_mounts;
 mod wait;
 
-pub use binary::{gfs_binary, gfs_has_faults, program};
+pub use binary::{gfs_binary, gfs_has_faults, program, programs_folder};
 pub use cluster::{Cluster, LoneMaster, LoneMasters, ROOT_GROUP, Role, Shape};
 pub use coded_files::{explain_chunks, is_fully_coded, set_code, wait_until_coded};
 pub use disks::Disks;

@@ -110,11 +110,13 @@ impl Client {
             Authentication::Presigned(key) => Signer::new(key, self.region).sign_in_query(request),
         };
         let mut head = format!("{} {} HTTP/1.1\r\n", request.method, request.target);
-        for (name, value) in &request.headers {
+        for (name, value) in request.headers.iter().chain(&request.unsigned_headers) {
             write!(head, "{name}: {value}\r\n")?;
         }
-        write!(head, "content-length: {}\r\n\r\n", request.piece.len() * request.piece_count)?;
-        Ok(head)
+        if request.has_length {
+            write!(head, "content-length: {}\r\n", request.piece.len() * request.piece_count)?;
+        }
+        Ok(head + "\r\n")
     }
 }
 
@@ -122,6 +124,8 @@ pub struct Request<'a> {
     method: &'a str,
     target: String,
     headers: Vec<(String, String)>,
+    unsigned_headers: Vec<(String, String)>,
+    has_length: bool,
     /// The body consists of `piece_count` copies of this.
     piece: &'a [u8],
     piece_count: usize,
@@ -130,7 +134,15 @@ pub struct Request<'a> {
 impl<'a> Request<'a> {
     /// `target` is a percent-encoded path, perhaps with a query.
     pub fn new(method: &'a str, target: impl Into<String>) -> Self {
-        Self { method, target: target.into(), headers: Vec::new(), piece: &[], piece_count: 1 }
+        Self {
+            method,
+            target: target.into(),
+            headers: Vec::new(),
+            unsigned_headers: Vec::new(),
+            has_length: true,
+            piece: &[],
+            piece_count: 1,
+        }
     }
 
     /// A request for an object, or for the bucket if `name` is empty.
@@ -148,6 +160,16 @@ impl<'a> Request<'a> {
     pub fn header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
         self
+    }
+
+    pub fn unsigned_header(mut self, name: &str, value: &str) -> Self {
+        self.unsigned_headers.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// Leaves out the header `Content-Length`.
+    pub fn without_length(self) -> Self {
+        Self { has_length: false, ..self }
     }
 
     pub fn body(self, body: &'a [u8]) -> Self {

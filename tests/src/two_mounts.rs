@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Programs use one file, or one directory, for this time. Then they begin with a new one.
 const ROUND: Duration = Duration::from_secs(6);

@@ -73,9 +73,9 @@ impl Link {
     }
 }
 
-impl maud::Render for Link {
-    fn render_to(&self, buffer: &mut String) {
-        self.0.render_to(buffer);
+impl maud::ToHtml for Link {
+    fn append_html_to(&self, output: &mut maud::Output) {
+        output.push(&self.0);
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Response, StatusCode};
-use maud::Markup;
+use maud::Html;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
@@ -36,7 +36,7 @@ pub(crate) fn response<B>(status: StatusCode, content_type: &'static str, body: 
     response
 }
 
-pub(crate) fn html(status: StatusCode, markup: Markup) -> Response<String> {
+pub(crate) fn html(status: StatusCode, markup: Html) -> Response<String> {
     response(status, "text/html; charset=utf-8", markup.into_string())
 }
 

@@ -16,7 +16,7 @@ use gfs_proto::leader::{Master, MasterChannel};
 use gfs_proto::link::{Links, Peer};
 use gfs_proto::size::PAYLOAD_BYTES_MAX;
 use gfs_proto::{Environment, Error, pb};
-use rand::RngCore;
+use rand::Rng;
 
 use super::existing::Existing;
 use super::script::{

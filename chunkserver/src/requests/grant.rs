@@ -236,7 +236,7 @@ pub(super) fn parse_copy(
     let place = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
     let options = CopyOptions {
         length: request.length,
-        place: Some(place).filter(|_| request.file != 0),
+        place: (request.file != 0).then_some(place),
         lost_blocks: BlockSet::from_bitmap(&request.lost_blocks),
     };
     Ok((VersionedChunk { handle, version }, options))

@@ -246,9 +246,7 @@ impl Visit<'_> {
                 is_all,
                 "the target has a directory with this name, which can't be replaced because it contains entries that your patterns exclude: remove that directory from the target"
             );
-            run.postponed
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1))
-                .ok();
+            run.postponed.try_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).ok();
             let is_exposed = run.is_exposed(&self.target.own_entry().await?, &self.source.own_entry().await?);
             let (directory, name, tops) = (Some(self.target.clone()), name.to_owned(), tops.clone());
             run.copy_entry(Pair {

@@ -165,6 +165,12 @@ impl S3Access for RequestCheck {
             // Report the name of the operation to the metrics.
             operation.set(&name);
         }
+        if name == "ListObjects" && parameters_of(request.uri()).any(|(name, _)| name == "events") {
+            return Err(s3_error!(
+                NotImplemented,
+                "MinIO's stream of events is not supported: use bucket notifications"
+            ));
+        }
         let mut shared =
             request.extensions_mut().remove::<Arc<RequestContext>>().ok_or_else(access_denied)?;
         let context = Arc::get_mut(&mut shared).ok_or_else(access_denied)?;

@@ -1,12 +1,14 @@
-//! Which headers a signature covers. s3s verifies the signature, but lets a request have any other headers. So the
-//! holder of a presigned URL could turn an upload into a copy, or replace its signed tags.
+//! Which headers a signature covers. With an unsigned one, the holder of a presigned URL could turn an upload into a copy,
+//! or replace its signed tags. s3s refuses only some of them.
 
 use hyper::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue};
-use hyper::{HeaderMap, Uri};
+use hyper::{HeaderMap, Request, Uri};
 use s3s::{S3Error, S3Result, s3_error};
 
 /// Longest life of a presigned URL in seconds, as in S3.
 pub(crate) const PRESIGNED_SECONDS_MAX: u64 = 7 * 86_400;
+/// How the headers begin that proxies add to a signed request.
+const PROXY_PREFIX: &str = "x-amz-cf-";
 /// Pairs of headers in which the first makes the second ineffective (RFC 9110, section 13).
 const OVERRIDES: [(&str, &str); 3] =
     [("if-match", "if-unmodified-since"), ("if-none-match", "if-modified-since"), ("if-range", "range")];
@@ -55,7 +57,7 @@ impl SignedHeaders {
         Self(names.collect::<Vec<_>>().join(";"))
     }
 
-    /// Compares exactly, as s3s does: a name in capitals signs no header.
+    /// Compares exactly: a name in capitals does not count.
     pub(crate) fn contains(&self, name: &str) -> bool {
         self.0.split(';').any(|signed| signed == name)
     }
@@ -82,15 +84,32 @@ impl SignedHeaders {
     }
 
     fn is_needed_for(&self, name: &str) -> bool {
-        // The hash is a part of the signature by itself, or only a checksum. Proxies add `x-amz-cf-..`.
-        let is_exempt = name == "x-amz-content-sha256" || name.starts_with("x-amz-cf-");
+        // The hash is a part of the signature by itself, or only a checksum.
+        let is_exempt = name == "x-amz-content-sha256" || name.starts_with(PROXY_PREFIX);
         (name.starts_with("x-amz-") && !is_exempt)
             || name == HOST.as_str()
             || OVERRIDES.iter().any(|(stronger, weaker)| name == *stronger && self.contains(weaker))
     }
 }
 
-/// Reads from the end, because s3s accepts any text as the name of the algorithm at the beginning.
+/// Goes before s3s, which refuses each unsigned `x-amz-..` header without naming it. Removes those of proxies, and names the others.
+pub(crate) fn check_amz_headers<B>(request: &mut Request<B>) -> S3Result<()> {
+    let Ok(signed) = SignedHeaders::of_request(request.uri(), request.headers()) else { return Ok(()) };
+    let is_unsigned =
+        |name: &&HeaderName| name.as_str().starts_with("x-amz-") && !signed.contains(name.as_str());
+    let unsigned: Vec<HeaderName> = request.headers().keys().filter(is_unsigned).cloned().collect();
+    for name in unsigned {
+        if signed.is_needed_for(name.as_str()) {
+            return Err(unsigned_header_error(name.as_str()));
+        }
+        if name.as_str().starts_with(PROXY_PREFIX) {
+            request.headers_mut().remove(name);
+        }
+    }
+    Ok(())
+}
+
+/// Reads from the end, so that no text at the beginning can pass for the names.
 fn names_in_authorization(headers: &HeaderMap) -> Option<String> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let only = values.next().filter(|_| values.next().is_none())?;

@@ -11,7 +11,7 @@ use s3s::{Body, HttpRequest, HttpResponse, S3Error, S3ErrorCode, S3Result, s3_er
 use crate::auth::access_check::{KeyCache, OperationName};
 use crate::auth::bucket_domains::{BucketDomains, Target};
 use crate::auth::signature_v2::{UrlV2, not_covered};
-use crate::auth::signed_headers::{PRESIGNED_SECONDS_MAX, parameters_of};
+use crate::auth::signed_headers::{PRESIGNED_SECONDS_MAX, check_amz_headers, parameters_of};
 use crate::config::CorsDefault;
 use crate::forms::form::Form;
 use crate::http::cors::{CrossOrigin, Permission};
@@ -120,7 +120,10 @@ impl Router {
             ));
         }
         match classify(&request)? {
-            RequestKind::Ordinary => date_header::copy_for_signature(&mut request),
+            RequestKind::Ordinary => {
+                check_amz_headers(&mut request)?;
+                date_header::copy_for_signature(&mut request);
+            }
             RequestKind::PresignedV2 => {
                 let target = self.domains.target_of(&request);
                 let url = UrlV2::take_from(&mut request, target.as_ref(), SystemTime::now())?;

@@ -31,7 +31,7 @@ pub(crate) async fn visible_target(
         true => if_reachable(is_ancestor_of(fs, &target, directory).await)? == Some(false),
     };
     target.name.clone_from(&link.name);
-    Ok(Some(target).filter(|_| is_seen))
+    Ok(is_seen.then_some(target))
 }
 
 async fn is_ancestor_of(fs: &Gfs, target: &Attributes, directory: &str) -> Result<bool> {

@@ -48,7 +48,7 @@ impl Gateway {
                 break;
             }
             let creation_date = Some(entry.created.into());
-            buckets.push(Bucket { bucket_region: None, creation_date, name: Some(entry.name) });
+            buckets.push(Bucket { creation_date, name: Some(entry.name), ..Bucket::default() });
         }
         Ok(ListBucketsOutput {
             buckets: Some(buckets),
@@ -80,7 +80,7 @@ impl Gateway {
                     self.remove_unfinished_bucket(&bucket).await;
                     return Err(error);
                 }
-                Ok(CreateBucketOutput { location: Some(format!("/{}", input.bucket)) })
+                Ok(CreateBucketOutput { location: Some(format!("/{}", input.bucket)), bucket_arn: None })
             }
             Err(error) if failed_with!(error, AlreadyExists) => Err(bucket_exists()),
             Err(error) if failed_with!(error, NotFound) => {

@@ -155,7 +155,7 @@ impl Gateway {
                 Err(error) => errors.push(dto::Error {
                     code: Some(error.code().as_str().to_owned()),
                     key,
-                    message: error.message().map(str::to_owned),
+                    message: error.message().map(to_xml_safe),
                     version_id,
                 }),
             }
@@ -166,7 +166,7 @@ impl Gateway {
         }
         let is_quiet = input.delete.quiet == Some(true);
         Ok(DeleteObjectsOutput {
-            deleted: Some(deleted).filter(|_| !is_quiet),
+            deleted: (!is_quiet).then_some(deleted),
             errors: Some(errors).filter(|errors| !errors.is_empty()),
             request_charged: None,
         })

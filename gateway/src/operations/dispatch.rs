@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hyper::Method;
 use s3s::dto::*;
 use s3s::{S3, S3Request, S3Response, S3Result, s3_error};
 
@@ -10,6 +11,7 @@ use crate::auth::signed_headers::parameters_of;
 use crate::error::repeat_if_replaced;
 use crate::operations::buckets::{check_acl_is_unchanged, full_control_acl};
 use crate::operations::list_objects::fixed_owner;
+use crate::s3s_fixes::responses::prepare_error;
 use crate::settings::cors_rules::CorsRules;
 use crate::settings::encryption::DefaultEncryption;
 
@@ -43,12 +45,14 @@ macro_rules! operations {
         #[gfs_proto::boxed]
         impl S3 for S3Api {
             $(async fn $name(&self, $request: S3Request<$takes>) -> Answer<$returns> {
+                let is_head = $request.method == Method::HEAD;
                 let $context = &context_of(&$request)?;
                 let $gateway = &$context.gateway;
                 let $input = $request.input;
                 #[allow(unused_variables, reason = "few rows need the settings of the interface")]
                 let $api = self;
-                $body
+                let answer: Answer<$returns> = async { $body }.await;
+                answer.map_err(|error| prepare_error(error, is_head))
             })+
         }
     };

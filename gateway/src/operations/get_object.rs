@@ -90,16 +90,11 @@ impl Object {
         let mut error = S3Error::new(S3ErrorCode::NotModified);
         let stored = self.headers();
         let value = |text: Option<String>| text.and_then(|text| HeaderValue::try_from(text).ok());
-        let date = |time: Timestamp| {
-            let mut text = Vec::new();
-            time.format(TimestampFormat::HttpDate, &mut text).ok()?;
-            HeaderValue::from_bytes(&text).ok()
-        };
         let headers = [
             (ETAG, etag_of(&self.attributes).to_http_header().ok()),
-            (LAST_MODIFIED, date(self.modified_in_whole_seconds().into())),
+            (LAST_MODIFIED, value(http_date(self.modified_in_whole_seconds()))),
             (CACHE_CONTROL, value(stored.cache_control)),
-            (EXPIRES, value(stored.expires_text).or_else(|| date(timestamp_from_seconds(stored.expires?)?))),
+            (EXPIRES, value(stored.expires_text).or_else(|| value(http_date_from_seconds(stored.expires?)))),
         ];
         error.set_headers(headers.into_iter().filter_map(|(name, value)| Some((name, value?))).collect());
         error
@@ -165,7 +160,7 @@ macro_rules! open_with_response {
             content_type: headers.content_type.or_else(|| Some(object.default_content_type().to_owned())),
             checksum_type: sum.as_ref().and(object.checksum()).map(S3Checksum::checksum_type),
             e_tag: Some(etag_of(&object.attributes)),
-            expires: headers.expires.and_then(timestamp_from_seconds),
+            expires: headers.expires.and_then(http_date_from_seconds),
             last_modified: Some(object.modified_in_whole_seconds().into()),
             metadata: Some(headers.metadata.into_iter().collect()),
             object_lock_legal_hold_status: legal_hold.map(|is_on| legal_hold_name(is_on).to_owned().into()),
@@ -346,8 +341,14 @@ impl Gateway {
 }
 
 /// `None` outside of the years that an HTTP date can have. Users can store any number with their files.
-pub(crate) fn timestamp_from_seconds(seconds: i64) -> Option<Timestamp> {
+pub(crate) fn http_date_from_seconds(seconds: i64) -> Option<String> {
     const YEARS_0_TO_9999: Range<i64> = -62_167_219_200..253_402_300_800;
     let distance = Duration::from_secs(YEARS_0_TO_9999.contains(&seconds).then_some(seconds)?.unsigned_abs());
-    Some(if seconds < 0 { (UNIX_EPOCH - distance).into() } else { (UNIX_EPOCH + distance).into() })
+    http_date(if seconds < 0 { UNIX_EPOCH - distance } else { UNIX_EPOCH + distance })
+}
+
+fn http_date(time: SystemTime) -> Option<String> {
+    let mut text = Vec::new();
+    Timestamp::from(time).format(TimestampFormat::HttpDate, &mut text).ok()?;
+    String::from_utf8(text).ok()
 }

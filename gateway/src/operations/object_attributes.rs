@@ -79,8 +79,8 @@ impl Gateway {
         };
         let class = || StorageClass::from_static(StorageClass::STANDARD);
         Ok(GetObjectAttributesOutput {
-            checksum: Some(checksum).filter(|_| sum.is_some() && wants(ObjectAttributes::CHECKSUM)),
-            e_tag: Some(etag_of(&object.attributes)).filter(|_| wants(ObjectAttributes::ETAG)),
+            checksum: (sum.is_some() && wants(ObjectAttributes::CHECKSUM)).then_some(checksum),
+            e_tag: wants(ObjectAttributes::ETAG).then_some(etag_of(&object.attributes)),
             last_modified: Some(truncate_to_seconds(object.attributes.modified).into()),
             object_parts: parts,
             object_size: i64::try_from(object.length).ok().filter(|_| wants(ObjectAttributes::OBJECT_SIZE)),

@@ -68,7 +68,7 @@ impl Gateway {
         }
         let write =
             ObjectWrite { address: &address, condition: &condition, request_id: &context.request_id, lock };
-        let length = Some(body.length).filter(|_| !body.may_be_shorter);
+        let length = (!body.may_be_shorter).then_some(body.length);
         let StoredObject { content, version } = self.store.store_object(write, body, &description).await?;
         let mut output =
             PutObjectOutput { e_tag: Some(ETag::Strong(content.etag)), ..PutObjectOutput::default() };

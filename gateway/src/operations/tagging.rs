@@ -8,6 +8,7 @@ use crate::auth::request_context::Gateway;
 use crate::error::{repeat_if_replaced, to_replaced_or_s3_error};
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{TAGS, Tags, encode_record};
+use crate::s3s_fixes::responses::to_xml_safe;
 use crate::s3s_fixes::xml_bodies::NEW_BUCKET;
 
 /// Limits on tags, as in S3.
@@ -52,7 +53,9 @@ fn from_tag_set(tags: Vec<Tag>, count_max: usize) -> S3Result<Tags> {
     validate_tags(pairs.collect(), count_max)
 }
 fn to_tag_set(tags: Tags) -> Vec<Tag> {
-    tags.into_iter().map(|(key, value)| Tag { key: Some(key), value: Some(value) }).collect()
+    tags.into_iter()
+        .map(|(key, value)| Tag { key: Some(to_xml_safe(&key)), value: Some(to_xml_safe(&value)) })
+        .collect()
 }
 
 pub(crate) fn validate_tags(pairs: Vec<(String, String)>, count_max: usize) -> S3Result<Tags> {

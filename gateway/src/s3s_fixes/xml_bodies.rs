@@ -141,7 +141,7 @@ impl XmlBody {
                         |path: String| path.rsplit_once('/').map_or("", |(above, _)| above).to_owned();
                     open = open.filter(|path| !path.is_empty()).map(parent);
                 }
-                Event::Text(text) if text.iter().all(u8::is_ascii_whitespace) => {}
+                Event::Text(text) if text.trim_ascii().is_empty() => {}
                 Event::Text(_) | Event::GeneralRef(_) if is_in_leaf => {}
                 Event::Text(_) | Event::GeneralRef(_) => {
                     let place = open.as_deref().filter(|path| !path.is_empty()).unwrap_or(self.root);
@@ -157,8 +157,8 @@ impl XmlBody {
     }
 
     /// The path of an element with this name inside of `open`.
-    fn enter(&self, open: Option<&str>, name: &[u8]) -> S3Result<String> {
-        let name: String = String::from_utf8_lossy(name).chars().take(SHOWN_NAME_MAX).collect();
+    fn enter(&self, open: Option<&str>, name: &str) -> S3Result<String> {
+        let name: String = name.chars().take(SHOWN_NAME_MAX).collect();
         let path = match open {
             None if name == self.root => return Ok(String::new()),
             None => return Err(malformed(format_args!("its root element must be {}", self.root))),

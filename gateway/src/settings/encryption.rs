@@ -40,6 +40,7 @@ impl DefaultEncryption {
         let default = ServerSideEncryptionByDefault { kms_master_key_id: None, sse_algorithm };
         let rule = ServerSideEncryptionRule {
             apply_server_side_encryption_by_default: Some(default),
+            blocked_encryption_types: None,
             bucket_key_enabled: self.bucket_key,
         };
         ServerSideEncryptionConfiguration { rules: vec![rule] }

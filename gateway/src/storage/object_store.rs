@@ -199,6 +199,7 @@ impl ObjectStore {
         }
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn store_object(
         &self,
         write: ObjectWrite<'_>,

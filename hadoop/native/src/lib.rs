@@ -15,6 +15,7 @@ mod runtime;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use gfs_features as _;
 use jni::errors::ThrowRuntimeExAndDefault;
 use jni::objects::{JByteArray, JObject};
 use jni::sys::{jint, jlong};

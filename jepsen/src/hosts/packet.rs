@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use rand::Rng;
+use rand::RngExt;
 
 /// Bytes of an IPv4 header without options, and of a TCP header without options.
 const IP_HEAD_BYTES: usize = 20;
@@ -20,14 +20,14 @@ pub(super) fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
 }
 
 /// Flips one bit anywhere. The checksums of IP or TCP detect it, so the packet is lost.
-pub(super) fn corrupt(packet: &mut [u8], dice: &mut impl Rng) {
+pub(super) fn corrupt(packet: &mut [u8], dice: &mut impl RngExt) {
     let at = dice.random_range(0..packet.len());
     packet[at] ^= 1 << dice.random_range(0..8);
 }
 
 /// Flips one bit of a TCP payload and corrects TCP's checksum, as a faulty switch may do. Only a checksum of
 /// the application can detect this change. Returns `false` if the packet has no payload.
-pub(super) fn forge(packet: &mut [u8], dice: &mut impl Rng) -> bool {
+pub(super) fn forge(packet: &mut [u8], dice: &mut impl RngExt) -> bool {
     let Some((tcp, payload)) = payload_of(packet) else {
         return false;
     };

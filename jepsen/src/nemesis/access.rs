@@ -5,7 +5,7 @@ use gfs_proto::leader::Master;
 use gfs_proto::pb::change_access_request::Change;
 use gfs_proto::pb::{ChangeAccessRequest, CloseAccess};
 use gfs_tests::ROOT_GROUP;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Nemesis, WHOLE_TIMEOUT};
 

@@ -6,7 +6,7 @@
 
 use anyhow::{Context, Result};
 use gfs_tests::Role;
-use rand::Rng;
+use rand::RngExt;
 
 use super::Nemesis;
 use crate::hosts::injected_faults::Skew;

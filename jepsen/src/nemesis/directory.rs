@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use gfs_tests::{Role, eventually};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IteratorRandom, SliceRandom};
 
 use super::{Nemesis, WHOLE_TIMEOUT};
@@ -68,7 +68,7 @@ impl Nemesis<'_> {
     /// Two chunkservers start on each other's directories, and must take over the identities that they find
     /// there. Then each gets its own directory back.
     pub(super) async fn swap_directories(&mut self) -> Result<()> {
-        let names = self.cluster.names(Role::Chunkserver).into_iter().choose_multiple(&mut self.dice, 2);
+        let names = self.cluster.names(Role::Chunkserver).into_iter().sample(&mut self.dice, 2);
         let [one, other] = &names[..] else { return Ok(()) };
         for time in ["there", "back"] {
             let before = (self.id_of(one).await?, self.id_of(other).await?);

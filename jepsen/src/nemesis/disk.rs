@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use gfs_tests::{Cluster, Role};
-use rand::Rng;
+use rand::RngExt;
 
 use super::Nemesis;
 

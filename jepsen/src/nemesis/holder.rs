@@ -23,7 +23,7 @@ impl Nemesis<'_> {
         self.recorder.nemesis(&format!("cut of {name}, which has a lock, begins"))?;
         network.isolate(name)?;
         self.struck();
-        let _waits_for_the_end = Some(caught).filter(|_| !self.holder_faults.is_multiple_of(2));
+        let _waits_for_the_end = (!self.holder_faults.is_multiple_of(2)).then_some(caught);
         tokio::time::sleep(time).await;
         network.clear();
         self.recorder.nemesis(&format!("cut of {name} ends"))

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use futures::StreamExt;
 use gfs_tests::{Cluster, Role};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::Nemesis;

@@ -26,7 +26,7 @@ use anyhow::{Context, Result};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use gfs_tests::{Cluster, ROOT_GROUP, Role};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::runtime::Handle;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use gfs_tests::Role;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 
@@ -337,7 +337,7 @@ impl Nemesis<'_> {
 /// Returns one or more of the names, but not all.
 fn some(names: &[String], dice: &mut StdRng) -> Vec<String> {
     let count = dice.random_range(1..names.len().max(2));
-    names.choose_multiple(dice, count).cloned().collect()
+    names.sample(dice, count).cloned().collect()
 }
 
 #[cfg(test)]

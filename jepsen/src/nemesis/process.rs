@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use gfs_tests::{Cluster, Role};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use rustix::process::{Pid, Signal, kill_process};
 

@@ -21,7 +21,7 @@ use gfs_proto::size::BLOCK_BYTES;
 use gfs_tests::{Cluster, Shape, eventually};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 
 use crate::measure::failover::middle_and_longest;
 use crate::nemesis::{Corruption, Fate, chunk_file};

@@ -20,7 +20,7 @@ use anyhow::{Context, Result, ensure};
 use gfs_client::fs::{Durability, Gfs};
 use gfs_tests::{Cluster, Shape, eventually};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 
 use crate::measure::failover::middle_and_longest;

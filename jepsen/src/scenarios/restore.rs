@@ -23,7 +23,7 @@ use gfs_proto::id::ChunkHandle;
 use gfs_tests::{Cluster, Role, Shape, eventually, set_code, wait_until_coded};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 
 use crate::nemesis::chunk_file;
 

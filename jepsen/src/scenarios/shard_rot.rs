@@ -13,7 +13,7 @@ use gfs_proto::size::BLOCK_BYTES;
 use gfs_tests::{Cluster, Role, Shape, eventually, set_code, wait_until_coded};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 
 use super::bit_rot::{REPAIR_TIMEOUT, RotReport, RotSpread};
 use crate::nemesis::{Corruption, chunk_file};

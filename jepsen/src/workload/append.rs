@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use gfs_client::record::{self, HEAD_BYTES, RecordId};
 use gfs_proto::Environment;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::namespace::read_trees;

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use gfs_client::fs::{self, File, Gfs};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::ends::make_templates;

@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, try_join_all};
 use gfs_client::fs::{self, Attributes, EntryId, Gfs, Version};
 use gfs_client::is_unfinished;
 use gfs_proto::Environment;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{

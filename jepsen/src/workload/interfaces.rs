@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
 use gfs_tests::{Need, Prerequisite};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{AGAIN, LAST_TIMEOUT, Minimum, Scene, TAGS_PER_CLIENT, Workload, demand};

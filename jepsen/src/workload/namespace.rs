@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use gfs_proto::Environment;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 

@@ -4,7 +4,7 @@
 
 use anyhow::Result;
 use gfs_client::fs::{self, Gfs};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::check::ends::{FileId, Way};

@@ -9,7 +9,7 @@ use gfs_proto::id::EntryId;
 use gfs_proto::leader::{Master, MasterChannel};
 use gfs_proto::volume::Volume;
 use gfs_proto::{Environment, Error, pb};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{LAST_TIMEOUT, Scene, TIMEOUT};

@@ -7,7 +7,7 @@ use anyhow::Result;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use gfs_client::fs::{self, Gfs};
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use super::append::{LAST, LAST_PRODUCER, record, scan_chunks};

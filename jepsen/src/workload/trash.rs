@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use gfs_client::fs::{self, Gfs};
 use gfs_client::is_unfinished;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 
 use super::{LAST_TIMEOUT, Minimum, Scene, TIMEOUT, Workload, unavailable, with_retries};

@@ -16,7 +16,7 @@ use gfs_proto::leader::{Master, MasterChannel};
 use gfs_proto::pb;
 use gfs_proto::volume::{Group, VOLUMES_MAX, VolumeState};
 use gfs_tests::{LoneMaster, LoneMasters};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::time::sleep;

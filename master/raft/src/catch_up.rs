@@ -6,11 +6,10 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use gfs_proto::Result;
+use gfs_proto::{Error, Result};
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 
-use super::cancel_safe::{trigger_checkpoint, trigger_purge};
 use super::storage::store::StateStore;
 use super::storage::types::{LogId, Metrics, Raft, is_leader};
 
@@ -52,7 +51,7 @@ impl CatchUp {
         }
         let oldest_useful = log.applied - self.replay_entries_max;
         if log.checkpoint < oldest_useful {
-            trigger_checkpoint(&self.raft).await?;
+            self.raft.trigger().snapshot().await.map_err(Error::unavailable)?;
             let wait = self.raft.wait(Some(BUILD_TIMEOUT));
             let is_built = move |metrics: &Metrics| index_of(metrics.snapshot) >= oldest_useful;
             if wait.metrics(is_built, "checkpoint").await.is_err() {
@@ -60,15 +59,17 @@ impl CatchUp {
             }
         }
         // openraft ignores this if they are purged already, or if there is no checkpoint.
-        trigger_purge(&self.raft, 1).await
+        self.raft.trigger().purge_log(1).await.map_err(Error::unavailable)
     }
 
     /// Called regularly, so that the checkpoint is ready when a member returns.
     pub(super) async fn prepare_for_absent_members(&self) -> Result<()> {
         let lag_max = self.replay_entries_max.max(self.checkpoint_bytes() / CHECKPOINT_BYTES_PER_ENTRY);
         match self.positions_if_leading().and_then(|log| log.next_step(lag_max)) {
-            Some(Step::BuildCheckpoint) => trigger_checkpoint(&self.raft).await,
-            Some(Step::PurgeUpTo(last)) => trigger_purge(&self.raft, last).await,
+            Some(Step::BuildCheckpoint) => self.raft.trigger().snapshot().await.map_err(Error::unavailable),
+            Some(Step::PurgeUpTo(last)) => {
+                self.raft.trigger().purge_log(last).await.map_err(Error::unavailable)
+            }
             None => Ok(()),
         }
     }

@@ -84,12 +84,16 @@ impl DiskWatch {
         let network = &self.members.network;
         let (mut waits, probe) = (Waits::default(), DiskActivity::default());
         let mut ticker = Ticker::new(TICK);
-        for tick in 1_u64.. {
+        for tick in 1..u64::MAX {
             ticker.tick().await;
             let [log, state] = &self.stores;
             let (before, now) =
                 (network.disks.own(), waits.observe([log, state, &probe].map(DiskActivity::current)));
             network.disks.set_own(now);
+            if now.hangs() != before.hangs() {
+                // Otherwise a leader campaigns again if its successor is slow.
+                self.members.raft.runtime_config().elect(!now.hangs());
+            }
             if now.hangs() && self.leadership.borrow().leading {
                 self.hand_over().await;
             }

@@ -25,7 +25,6 @@ use tokio::time::{sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Timers;
-use super::cancel_safe::cancel_safe;
 use super::storage::log::SharedLog;
 use super::storage::types::{LogId, Membership, Raft, Vote, is_leader};
 use super::transport::message::GoneReply;
@@ -133,6 +132,14 @@ impl Succession {
         let mut heard = self.heard.lock();
         if heard.record(message, self.timers) {
             self.verdict.send_if_modified(|verdict| verdict.take().is_some());
+        }
+    }
+
+    /// Notes the answer to a heartbeat. The leader sends the next one only now, so a slow answer is no gap of the leader.
+    pub(super) fn record_heartbeat_answer(&self, vote: Vote) {
+        let now = self.now();
+        if let Some(last) = self.heard.lock().last.as_mut().filter(|last| last.vote == vote) {
+            last.at = now;
         }
     }
 
@@ -260,9 +267,7 @@ impl Succession {
                 let mut connection = self.clients.shared_connection(successor, node);
                 connection.transfer_leader(request, RPCOption::new(time_limit)).await.is_ok()
             }
-            None => cancel_safe(&self.raft, |raft| async move { raft.handle_transfer_leader(request).await })
-                .await
-                .is_ok(),
+            None => self.raft.handle_transfer_leader(request).await.is_ok(),
         };
         if !was_sent {
             tracing::debug!(target: LOG_TARGET, successor = %name(successor), "could not start the election: it starts after the usual time");

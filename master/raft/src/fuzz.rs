@@ -22,7 +22,7 @@ use super::storage::codec::{
 use super::storage::store::{
     check_file_name, clean_up_and_open_checkpoint, current_live_directory, open_checkpoint,
 };
-use super::storage::types::{LogId, Vote};
+use super::storage::types::{LogId, LogLeader, Vote};
 use super::transport::checkpoint_transfer::CheckpointReceiver;
 use super::transport::message::{
     AppendBody, AppendReply, SnapshotReply, SnapshotStart, TransferBody, TransferReply, VoteBody, VoteReply,
@@ -100,8 +100,9 @@ fn check_bodies(message: &pb::RaftMessage) {
         }
     }
     check_round_trip(message, AppendBody::into_request, |request| AppendBody::from(&request));
-    check_round_trip(message, AppendReply::into_response, AppendReply::from);
-    check_round_trip(message, VoteBody::into_request, |request| VoteBody::from(&request));
+    let (vote, id) = (Vote::new(1, 1), Some(LogId::new(LogLeader::new(1), 1)));
+    check_round_trip(message, |reply: AppendReply| reply.into_result(id, id), AppendReply::from);
+    check_round_trip(message, |body: VoteBody| body.into_request(vote), |request| VoteBody::from(&request));
     check_round_trip(message, VoteReply::into_response, VoteReply::from);
     check_round_trip(message, TransferBody::into_request, |request| TransferBody::from(&request));
     check_round_trip(message, TransferReply::into_response, TransferReply::from);

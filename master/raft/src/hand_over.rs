@@ -40,6 +40,7 @@ impl Node {
     /// and rejects the request if syncing its log takes longer than an election timeout.
     #[gfs_proto::boxed]
     pub async fn hand_over_before_stop(&self) {
+        self.withdraw_from_elections();
         // Choose only once: a leader that hands over sends no heartbeats, so all voters soon look silent.
         let Some(successor) = self.best_successor() else { return };
         let attempts = async {
@@ -53,6 +54,11 @@ impl Node {
                 "stopping although no master has taken over: check the disks of the other masters"
             );
         }
+    }
+
+    /// For a master that is about to stop. Otherwise a leader campaigns again if its successor is slow.
+    pub(super) fn withdraw_from_elections(&self) {
+        self.inner.raft.runtime_config().elect(false);
     }
 
     /// The voter that lags least. One whose disk hangs can't lead, and those that are silent or lack reports come last.

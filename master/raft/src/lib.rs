@@ -11,7 +11,6 @@
 //! Log lines have a `LOG_TARGET` below `gfs_master`: operators name that in `RUST_LOG` and in `gfs log`.
 
 mod admin;
-mod cancel_safe;
 mod catch_up;
 mod config;
 mod disk_watch;
@@ -37,7 +36,6 @@ mod term_scope;
 mod test_hooks;
 #[cfg(test)]
 pub(crate) mod tests;
-mod timers;
 mod transport;
 
 #[cfg(not(test))]

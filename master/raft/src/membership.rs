@@ -14,7 +14,6 @@ use openraft::{ChangeMembers, Instant as _};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::cancel_safe::cancel_safe;
 use super::catch_up::CatchUp;
 use super::hand_over::handing_over_error;
 use super::node::{not_leading_error, propose, stopped_error};
@@ -39,7 +38,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Changes the membership of the masters, one change at a time.
 pub(super) struct Members {
-    raft: Raft,
+    pub(super) raft: Raft,
     clock: Arc<GroupClock>,
     pub(super) network: Arc<Network>,
     catch_up: CatchUp,
@@ -100,6 +99,9 @@ pub(super) fn convert_write_error(error: RaftError<TypeConfig, ClientWriteError<
             ),
             ChangeMembershipError::EmptyMembership(_)
             | ChangeMembershipError::UnsupportedMembershipTransition(_)
+            | ChangeMembershipError::UnprovenReadWriteIntersection(_)
+            | ChangeMembershipError::WriteVoterWithoutReceiveLogs(_)
+            | ChangeMembershipError::UserDefined(_)
             | ChangeMembershipError::NodeMetadataChanged(_) => Error::bad_argument(
                 "this change of the group of masters is impossible: run the leader with RUST_LOG=debug to see why",
             ),
@@ -134,11 +136,12 @@ pub(super) fn members_of(membership: &StoredMembership) -> Vec<Member> {
     membership.nodes().map(member).collect()
 }
 
-/// Whether a master is a voter in every current membership. During a change there are two memberships, and
-/// each needs its own majority. A master that votes only in the new one can't replace a lost voter yet.
+/// Whether a master is a voter in the newest membership and in the committed one. During a change each of them can have two sets
+/// of voters, which need their own majorities. A master that doesn't vote in all sets can't replace a lost voter yet.
 pub(super) fn is_voter(metrics: &Metrics, master: MasterId) -> bool {
-    let memberships = metrics.membership_config.membership().get_joint_config();
-    memberships.iter().all(|voters| voters.contains(&master.raw()))
+    let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
+    let mut sets = memberships.into_iter().flat_map(|stored| stored.membership().get_joint_config());
+    sets.all(|voters| voters.contains(&master.raw()))
 }
 
 /// How many entries each other member has yet to store, or to apply if those are many. Members that never answered this leader
@@ -200,9 +203,7 @@ impl Members {
     /// Asks openraft to hand over the leadership, without waiting for it.
     pub(super) async fn start_hand_over(&self, successor: MasterId) -> Result<()> {
         let vote = self.metrics().vote;
-        cancel_safe(&self.raft, |raft| async move { raft.trigger().transfer_leader(successor.raw()).await })
-            .await
-            .map_err(Error::unavailable)?;
+        self.raft.trigger().transfer_leader(successor.raw()).await.map_err(Error::unavailable)?;
         *self.handed_over_vote.lock() = Some(vote);
         Ok(())
     }
@@ -220,8 +221,7 @@ impl Members {
 
     async fn change_membership(&self, change: ChangeMembers<u64, MasterNode>, retain: bool) -> Result<()> {
         let _changing = self.changing.lock().await;
-        let changed =
-            cancel_safe(&self.raft, |raft| async move { raft.change_membership(change, retain).await });
+        let changed = self.raft.change_membership(change, retain);
         match tokio::time::timeout(CHANGE_TIMEOUT, changed).await {
             Ok(changed) => changed.map(drop).map_err(convert_write_error),
             Err(_) => Err(Error::unavailable("the change of the group of masters was not committed in time")),

@@ -19,7 +19,6 @@ use openraft::impls::ProgressResponder;
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::cancel_safe::cancel_safe;
 use super::failover::Succession;
 use super::hand_over::handing_over_error;
 use super::membership::{self, Members, convert_write_error};
@@ -35,7 +34,6 @@ use super::storage::store::{ReadView, StateStore};
 use super::storage::types::{EncodedProposal, LogLeader, Metrics, Raft, TypeConfig};
 use super::storage::{log, types};
 use super::term_scope::bound_term;
-use super::timers::LeaderContact;
 use super::transport::network::Network;
 use super::transport::shared_rounds::RequestCoalescer;
 use super::{ChangedChunks, Leadership, Member, NodeConfig, ReadIndex, StartMode, start};
@@ -75,7 +73,6 @@ pub(super) struct NodeInner {
     pub(super) levels: Arc<VersionReports>,
     pub(super) members: Arc<Members>,
     pub(super) succession: Arc<Succession>,
-    pub(super) leader_contact: Arc<LeaderContact>,
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) stop: CancellationToken,
     pub(super) read_here: RequestCoalescer<ReadIndex>,
@@ -89,9 +86,8 @@ pub(super) struct NodeInner {
 impl NodeInner {
     /// See [`Node::until_failed`].
     pub(super) async fn until_failed(&self) -> NodeFailure {
-        // Watch `server_metrics`, which closes when openraft stops, and otherwise changes only with the leader or the
-        // members. `metrics` changes several times per commit, and would wake the caller each time.
-        let mut changes = self.raft.server_metrics();
+        // This channel closes when openraft stops. Its own metrics change with each message, and would wake the caller each time.
+        let mut changes = self.leadership.clone();
         let fatal = async {
             while changes.changed().await.is_ok() {}
             match &self.raft.metrics().borrow_watched().running_state {
@@ -174,13 +170,13 @@ async fn propose_in(
     fault::try_reach("raft::propose::before").await?;
     let is_established = is_established_leader(&raft.metrics().borrow_watched());
     let proposal = EncodedProposal(bytes.into());
-    let write = cancel_safe(raft, |raft| async move {
+    let write = async {
         let Some(term) = term else { return raft.client_write(proposal).await };
         // Guard proposed_in_later_term
         let (responder, answer) = ProgressResponder::complete_only();
         raft.write(proposal).with_leader(LogLeader::new(term)).responder(responder).await?;
         answer.await.map_err(|_| Fatal::Stopped)?.map_err(RaftError::APIError)
-    });
+    };
     let written = tokio::time::timeout(PROPOSE_TIMEOUT, write)
         .await
         .map_err(|_| Error::unavailable("the command was not committed in time: its outcome is unknown"))?;
@@ -548,7 +544,7 @@ impl Node {
     /// Requests a checkpoint outside of the schedule.
     #[cfg(test)]
     pub(super) async fn request_checkpoint(&self) -> Result<()> {
-        super::cancel_safe::trigger_checkpoint(&self.inner.raft).await
+        self.inner.raft.trigger().snapshot().await.map_err(Error::unavailable)
     }
 
     /// The gRPC service for the other masters' Raft messages.
@@ -579,6 +575,7 @@ impl Node {
     /// last clone and the last view are dropped.
     #[gfs_proto::boxed]
     pub async fn shutdown(&self) {
+        self.withdraw_from_elections();
         self.hand_over_to_best_voter().await;
         self.stop_without_hand_over().await;
     }
@@ -596,9 +593,7 @@ impl Node {
 
     pub(super) async fn stop_without_hand_over(&self) {
         self.inner.stop.cancel();
-        // In a task of its own, because a shutdown is never safe to cancel: see `cancel_safe`.
-        let raft = self.inner.raft.clone();
-        if let Err(error) = tokio::spawn(async move { raft.shutdown().await }).await.flatten() {
+        if let Err(error) = self.inner.raft.shutdown().await {
             tracing::warn!(target: LOG_TARGET, %error, "raft did not stop cleanly");
         }
         let closed = async {

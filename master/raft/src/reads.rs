@@ -12,7 +12,6 @@ use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::{LinearizerOption, ReadPolicy};
 
 use super::ReadIndex;
-use super::cancel_safe::cancel_safe;
 use super::node::{Node, not_leading_error, stopped_error};
 use super::reports::cluster_version::VersionReport;
 use super::transport::confirmation::{ROUTINE_AGE_MAX, Recency};
@@ -135,13 +134,12 @@ impl Node {
                 } else {
                     Recency::Now
                 };
-                // Don't use `LeaseRead`: openraft's lease reads are unsafe if a follower restarts quickly.
+                // Don't use `LeaseRead`: an early election after a lost leader ignores its lease (`failover`).
                 let policy = match recency {
                     Recency::Now => ReadPolicy::ReadIndex.into(),
                     Recency::Routine => LinearizerOption::new(Some(ROUTINE_AGE_MAX), true),
                 };
-                let confirmed =
-                    cancel_safe(&raft, |raft| async move { raft.get_read_linearizer(policy).await });
+                let confirmed = raft.get_read_linearizer(policy);
                 let confirmed =
                     tokio::time::timeout(READ_TIMEOUT, confirmed).await.map_err(|_| no_quorum_error())?;
                 let confirmed = confirmed.map_err(|error| match error {

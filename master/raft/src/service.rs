@@ -6,11 +6,11 @@ use std::time::Duration;
 use gfs_proto::id::ClusterId;
 use gfs_proto::net::Origin;
 use gfs_proto::{Error, fault, pb};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::{AppendEntriesRequest, AppendResult, VoteRequest};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-use super::cancel_safe::cancel_safe;
 use super::failover::Succession;
 use super::membership::Members;
 use super::node::NodeInner;
@@ -18,7 +18,6 @@ use super::storage::codec::FORMAT;
 use super::storage::log;
 use super::storage::store::{CheckpointHandle, StateStore};
 use super::storage::types::{Raft, TypeConfig};
-use super::timers::LeaderContact;
 use super::transport::checkpoint_transfer::{self, CheckpointReceiver};
 use super::transport::message::{
     self, AppendBody, AppendReply, GoneBody, SnapshotReply, SnapshotStart, TransferBody, TransferReply,
@@ -44,7 +43,6 @@ pub struct RaftService {
     log: Weak<log::SharedLog>,
     members: Arc<Members>,
     succession: Arc<Succession>,
-    leader_contact: Arc<LeaderContact>,
     cluster: ClusterId,
     id: u64,
     receiving: Semaphore,
@@ -66,7 +64,6 @@ impl RaftService {
             log: node.log.clone(),
             members: node.members.clone(),
             succession: node.succession.clone(),
-            leader_contact: node.leader_contact.clone(),
             cluster: node.cluster,
             id: node.id.raw(),
             receiving: Semaphore::new(RECEIVE_MAX),
@@ -92,6 +89,11 @@ impl RaftService {
         message::decode_body(message).map_err(malformed_status)
     }
 
+    fn decode_vote_request(&self, message: &pb::RaftMessage) -> Result<VoteRequest<TypeConfig>, Status> {
+        let own_vote = self.raft.metrics().borrow_watched().vote;
+        self.decode_checked::<VoteBody>(message)?.into_request(own_vote).map_err(malformed_status)
+    }
+
     /// Passes entries or a heartbeat to openraft.
     ///
     /// openraft answers a heartbeat only when all earlier entries are synced. On slow disks, that can take so long
@@ -101,7 +103,7 @@ impl RaftService {
     async fn append_entries(
         &self,
         append: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Status> {
+    ) -> Result<AppendResult<TypeConfig>, Status> {
         let vote = append.vote;
         let previous = append.prev_log_id;
         let is_heartbeat = append.entries.is_empty();
@@ -109,7 +111,7 @@ impl RaftService {
             let ids = previous.into_iter().chain(append.entries.iter().map(|entry| entry.log_id));
             log.check_leader_has_committed_entries(&vote, ids).map_err(stopped_status)?;
         }
-        let mut appending = cancel_safe(&self.raft, |raft| async move { raft.append_entries(append).await });
+        let mut appending = std::pin::pin!(self.raft.append_entries(append));
         if is_heartbeat {
             tokio::select! {
                 biased;
@@ -120,7 +122,7 @@ impl RaftService {
                 && log.is_newest_durable_vote(&vote)
                 && previous.map_or(Ok(true), |id| log.has_durable_entry(id)).map_err(stopped_status)?
             {
-                return Ok(AppendEntriesResponse::Success);
+                return Ok(Ok(previous));
             }
         }
         appending.await.map_err(stopped_status)
@@ -156,11 +158,12 @@ impl pb::raft_server::Raft for RaftService {
         self.members.record_leader_message();
         self.members.network.disks.note_leader(append.vote);
         self.succession.record_message(append.vote, closed.unwrap_or_default());
+        let (vote, is_heartbeat) = (append.vote, append.entries.is_empty());
         let response = self.append_entries(append).await?;
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            self.leader_contact.record();
+        if is_heartbeat {
+            self.succession.record_heartbeat_answer(vote);
         }
-        if let (AppendEntriesResponse::Success, Some(next)) = (&response, ids_safe_from) {
+        if let (Ok(_), Some(next)) = (&response, ids_safe_from) {
             self.members.mark_ids_safe_if_caught_up(next);
         }
         fault::try_reach("raft::rpc::before_append_reply").await?;
@@ -169,21 +172,17 @@ impl pb::raft_server::Raft for RaftService {
 
     async fn vote(&self, request: Request<pb::RaftMessage>) -> Answer {
         let message = request.into_inner();
-        let vote = self.decode_checked::<VoteBody>(&message)?.into_request().map_err(malformed_status)?;
+        let vote = self.decode_vote_request(&message)?;
         fault::try_reach("raft::rpc::vote_received").await?;
-        let response = cancel_safe(&self.raft, |raft| async move { raft.vote(vote).await })
-            .await
-            .map_err(stopped_status)?;
+        let response = self.raft.vote(vote).await.map_err(stopped_status)?;
         fault::try_reach("raft::rpc::before_vote_reply").await?;
         Ok(self.encode_reply(message.source, &VoteReply::from(response)))
     }
 
     async fn pre_vote(&self, request: Request<pb::RaftMessage>) -> Answer {
         let message = request.into_inner();
-        let vote = self.decode_checked::<VoteBody>(&message)?.into_request().map_err(malformed_status)?;
-        let response = cancel_safe(&self.raft, |raft| async move { raft.pre_vote(vote).await })
-            .await
-            .map_err(stopped_status)?;
+        let vote = self.decode_vote_request(&message)?;
+        let response = self.raft.pre_vote(vote).await.map_err(stopped_status)?;
         Ok(self.encode_reply(message.source, &VoteReply::from(response)))
     }
 
@@ -191,10 +190,7 @@ impl pb::raft_server::Raft for RaftService {
         let message = request.into_inner();
         let transfer =
             self.decode_checked::<TransferBody>(&message)?.into_request().map_err(malformed_status)?;
-        let response =
-            cancel_safe(&self.raft, |raft| async move { raft.handle_transfer_leader(transfer).await })
-                .await
-                .map_err(stopped_status)?;
+        let response = self.raft.handle_transfer_leader(transfer).await.map_err(stopped_status)?;
         Ok(self.encode_reply(message.source, &TransferReply::from(response)))
     }
 
@@ -227,10 +223,7 @@ impl pb::raft_server::Raft for RaftService {
         let snapshot = CheckpointReceiver::new(dir).receive(&mut stream, meta.clone()).await?;
         self.prepare_install(&snapshot).await?;
         let snapshot = openraft::storage::Snapshot { meta, snapshot };
-        let response =
-            cancel_safe(&self.raft, |raft| async move { raft.install_full_snapshot(vote, snapshot).await })
-                .await
-                .map_err(stopped_status)?;
+        let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped_status)?;
         fault::try_reach("raft::rpc::before_install_reply").await?;
         Ok(self.encode_reply(start.source, &SnapshotReply::from(response)))
     }

@@ -22,9 +22,7 @@ use openraft::errors::{InitializeError, RaftError};
 use openraft::storage::RaftLogStorage;
 use openraft::{Config, SnapshotPolicy};
 use tokio::sync::{Semaphore, watch};
-use tokio_util::sync::CancellationToken;
 
-use super::cancel_safe::cancel_safe;
 use super::catch_up::CatchUp;
 use super::disk_watch::DiskWatch;
 use super::failover::Succession;
@@ -40,7 +38,6 @@ use super::storage::log::{FirstEntryDelay, LogStore, is_lost_log};
 use super::storage::state_machine::{Notifiers, StateMachine};
 use super::storage::store::{self, StateStore};
 use super::storage::types::{LogId, MasterNode, Raft};
-use super::timers::{LeaderContact, drive_timers};
 use super::transport::confirmation::SUCCESSOR_WAIT;
 use super::transport::network::{ClientFactory, Network};
 use super::transport::shared_rounds::RequestCoalescer;
@@ -55,9 +52,6 @@ pub(super) const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often a new member logs a warning that says why it can't join yet.
 const JOIN_REMINDER: Duration = Duration::from_secs(5);
-/// A leader that no quorum has answered for this long sends heartbeats less often. Otherwise, in a partial network
-/// partition, the voters that still get its heartbeats would refuse to elect a new leader.
-const QUORUM_LOSS_PROBE: Duration = Duration::from_millis(2400);
 
 /// Id of a group's first master. The id of every other master is computed from the log entry that registers it.
 fn first_master_of(group: Group) -> MasterId {
@@ -76,7 +70,9 @@ fn raft_config(config: &NodeConfig, cluster: ClusterId) -> Result<Config> {
         heartbeat_interval: to_millis(timers.heartbeat),
         election_timeout_min: to_millis(timers.election_min),
         election_timeout_max: to_millis(timers.election_max),
-        quorum_loss_probe_interval: Some(to_millis(QUORUM_LOSS_PROBE.max(2 * timers.election_max))),
+        // A leader without a quorum falls silent for this long at a time, which is the least that openraft allows. Otherwise, in a
+        // partial network partition, the voters that still hear it would refuse to elect a new leader.
+        quorum_loss_probe_interval: Some(to_millis(2 * timers.election_max)),
         // With pre-votes, a node that was cut off does not depose the leader when it reconnects.
         enable_pre_vote: Some(true),
         // A restarted leader must be elected again before it leads.
@@ -90,7 +86,7 @@ fn raft_config(config: &NodeConfig, cluster: ClusterId) -> Result<Config> {
         max_in_snapshot_log_to_keep: config.log_keep,
         // Each purge leaves a tombstone in the log's database, so few large purges are cheaper.
         purge_batch_size: (config.log_keep / 40).clamp(1, 50_000),
-        backoff: "100ms 200ms 400ms ...1s".into(),
+        backoff: Some("100ms 200ms 400ms ...1s".into()),
         ..Config::default()
     };
     settings.validate().map_err(Error::bad_argument)
@@ -288,7 +284,7 @@ async fn start_raft(
             StoreError::of(&poisoned.unwrap_or_else(|| io::Error::other(error)))
                 .into_node_failure(data_dir.dir())
         })?;
-    let stop = CancellationToken::new();
+    let stop = network.stop.clone();
     let (sender, leadership) = watch::channel(Leadership::default());
     let clock = Arc::new(GroupClock::new(environment.clock.clone(), id, voter_source(raft.clone())));
     let room = Arc::new(FreeSpace::new(id, environment.clock.clone(), voter_source(raft.clone())));
@@ -327,9 +323,6 @@ async fn start_raft(
     let clients = ClientFactory(network.clone());
     let succession = Succession::new(raft.clone(), clients, log_shared.clone(), config.timers);
     tokio::spawn(stop.clone().run_until_cancelled_owned(succession.clone().watch_leader()));
-    let leader_contact = Arc::new(LeaderContact::default());
-    let driving = task("timers", "drives Raft's timers");
-    tokio::spawn(drive_timers(raft.clone(), leader_contact.clone(), config.timers, driving));
     Ok(NodeInner {
         raft,
         cluster,
@@ -347,7 +340,6 @@ async fn start_raft(
         levels,
         members,
         succession,
-        leader_contact,
         leadership,
         stop,
         read_for_crowd: RequestCoalescer::with_pause(super::reads::CROWD_PAUSE),
@@ -368,7 +360,7 @@ async fn make_cluster(
 ) -> Result<()> {
     let node = MasterNode { address: config.address.clone(), shadow: false };
     let members = BTreeMap::from([(inner.id.raw(), node)]);
-    match cancel_safe(&inner.raft, |raft| async move { raft.initialize(members).await }).await {
+    match inner.raft.initialize(members).await {
         // `NotAllowed` means that an earlier start has initialised openraft already.
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
         Err(error) => return Err(Error::internal(error)),

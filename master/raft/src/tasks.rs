@@ -3,16 +3,17 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use gfs_proto::Error;
 use gfs_proto::id::MasterId;
 use gfs_proto::tasks::Task;
 use gfs_state::lookup::read;
+use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Leadership;
-use super::cancel_safe::{trigger_checkpoint, trigger_purge};
 use super::catch_up::CatchUp;
 use super::membership::{CHECK_PERIOD, Members, MembershipObservations};
 use super::reports::disk_space::FreeSpace;
@@ -62,6 +63,23 @@ fn includes_change(metrics: &Metrics, change: &RaftServerMetrics<TypeConfig>) ->
         && metrics.membership_config == change.membership_config
 }
 
+/// Waits for another role, leader, vote or membership than that of `seen`. Returns false if openraft has stopped.
+async fn until_role_changes(
+    changes: &mut WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    seen: &RaftServerMetrics<TypeConfig>,
+) -> bool {
+    while changes.changed().await.is_ok() {
+        let now = changes.borrow_watched();
+        // A follower also notes the time of each message there.
+        if (now.state, now.current_leader, now.vote, &now.membership_config)
+            != (seen.state, seen.current_leader, seen.vote, &seen.membership_config)
+        {
+            return true;
+        }
+    }
+    false
+}
+
 /// Publishes the current leader, according to openraft's metrics.
 pub(super) async fn publish_leadership(
     raft: Raft,
@@ -106,7 +124,7 @@ pub(super) async fn publish_leadership(
         let is_complete = includes_change(&seen, &change) && applied_term == Some(seen.current_term);
         let alive = tokio::select! {
             () = stop.cancelled() => false,
-            changed = changes.changed() => changed.is_ok(),
+            is_alive = until_role_changes(&mut changes, &change) => is_alive,
             changed = metrics.changed(), if !is_complete => changed.is_ok(),
             changed = leader_during_hang.changed() => changed.is_ok(),
             changed = ids_are_safe.changed() => {
@@ -145,11 +163,11 @@ pub(super) async fn limit_log_size(
         let is_urgent = log.purge_index_if_too_large(2 * bytes_max).is_some();
         network.stop_sending_up_to(covered.filter(|_| is_urgent).unwrap_or_default());
         if let Some(last) = covered {
-            trigger_purge(raft, last).await
+            raft.trigger().purge_log(last).await.map_err(Error::unavailable)
         } else if excess.is_none() {
             catch_up.prepare_for_absent_members().await
         } else {
-            trigger_checkpoint(raft).await
+            raft.trigger().snapshot().await.map_err(Error::unavailable)
         }
     };
     task.every(SHORTEN_PERIOD, tick).await;

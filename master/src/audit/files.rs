@@ -84,11 +84,11 @@ impl AuditFiles {
 /// Removes a partial last line left by a crash, because `jq` would stop there. Returns the file's new length.
 fn cut_torn_line(file: &File) -> io::Result<u64> {
     let length = file.metadata()?.len();
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if length > 0 {
         file.read_exact_at(&mut last, length - 1)?;
     }
-    if last == [b'\n'] {
+    if last == *b"\n" {
         return Ok(length);
     }
     let start = length.saturating_sub(TAIL_BYTES);

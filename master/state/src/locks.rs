@@ -140,7 +140,7 @@ pub(crate) fn free_ended(change: &mut Change<'_>, client: ClientId) -> Result<Ap
         all.ended.retain(|ended| *ended != client);
         all.holders = all.holders.saturating_sub(1);
     }
-    change.put_or_remove_lock_row(locks::holder_key(client), Some(&holder).filter(|_| more));
+    change.put_or_remove_lock_row(locks::holder_key(client), more.then_some(&holder));
     put_summary(change, &all);
     Ok(Applied::Stepped { more })
 }

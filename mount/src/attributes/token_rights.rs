@@ -116,6 +116,7 @@ impl Rights {
         Owner {
             uid: if self.is_user(wanted.uid) { wanted.uid } else { uid },
             gid: if self.is_in_group(wanted.gid) { wanted.gid } else { gid },
+            ..wanted
         }
     }
 }
@@ -148,7 +149,7 @@ mod tests {
     fn root_makes_files_of_nobody_on_the_mount_of_a_host() {
         let host = User::new("host", UserKind::Host, 0, 0);
         let ids = |rights: &Rights, id| {
-            let made = rights.owner_of_new(Owner { uid: id, gid: id });
+            let made = rights.owner_of_new(Owner { uid: id, gid: id, supplementary_gid: None });
             (made.uid, made.gid)
         };
         let squashed = Rights::of(Some(host.clone()));

@@ -11,8 +11,7 @@ const BACKGROUND_MAX: u16 = 128;
 
 pub(super) fn negotiate(config: &mut KernelConfig, has_local_locks: bool) -> io::Result<()> {
     // Without AUTO_INVAL_DATA, a program could read old pages after another host has written. Without
-    // HANDLE_KILLPRIV_V2, each write would first ask for an extended attribute. With ASYNC_DIO, the parts of a large
-    // append could arrive in any order.
+    // HANDLE_KILLPRIV_V2, each write would first ask for an extended attribute.
     let wanted = InitFlags::FUSE_AUTO_INVAL_DATA
         | InitFlags::FUSE_DO_READDIRPLUS
         | InitFlags::FUSE_READDIRPLUS_AUTO
@@ -26,6 +25,8 @@ pub(super) fn negotiate(config: &mut KernelConfig, has_local_locks: bool) -> io:
     if let Err(lacking) = config.add_capabilities(wanted & config.capabilities()) {
         tracing::warn!(?lacking, "the kernel refuses FUSE capabilities");
     }
+    // With ASYNC_DIO, which fuser asks for, the parts of a large append could arrive in any order.
+    config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
     // If the kernel refuses a value, use the nearest possible one.
     if let Err(nearest) = config.set_max_write(REQUEST_BYTES_MAX) {
         config.set_max_write(nearest).map_err(|_| io::ErrorKind::InvalidInput)?;

@@ -62,7 +62,7 @@ pub(super) async fn reply_names_and_attributes(
 ) {
     for (position, name) in DOTS.into_iter().skip(usize::try_from(from).unwrap_or(usize::MAX)) {
         // The kernel already knows the attributes of `.` and `..`.
-        if reply.add(ino, position, name, &Duration::ZERO, &placeholder_attributes(ino), GENERATION) {
+        if reply.add(position, name, &Duration::ZERO, &placeholder_attributes(ino), GENERATION) {
             return reply.ok();
         }
     }
@@ -74,8 +74,7 @@ pub(super) async fn reply_names_and_attributes(
                 for (shown, next) in entries {
                     let KernelEntry { entry, attributes, .. } = &shown;
                     let valid = tree.validity_of_listed(listing.id, &shown);
-                    if reply.add(attributes.ino, next + DOTS_END, &entry.name, &valid, attributes, GENERATION)
-                    {
+                    if reply.add(next + DOTS_END, &entry.name, &valid, attributes, GENERATION) {
                         break;
                     }
                     tree.record_listed(listing.id, &shown, valid);

@@ -5,21 +5,20 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::SystemTime;
 
 use fuser::{
-    AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, FileType, Filesystem, FopenFlags,
-    INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenAccMode, OpenFlags, Owner, PollEvents,
-    PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll,
-    ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxAttr, StatxMask, TimeOrNow,
-    WriteFlags,
+    AccessFlags, CopyFileRangeFlags, Errno, FallocateFlags, FileHandle, FileType, Filesystem, FopenFlags,
+    INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, LockType, Mode, OpenAccMode, OpenFlags, Owner,
+    PollEvents, PollNotifier, RenameFlags, ReplyAttr, ReplyCopyFileRange, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
+    ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, SecurityContext, SetAttr,
+    StatxAttr, StatxMask, Whence, WriteFlags, XattrFlags,
 };
 use gfs_client::fs::Remove;
 use gfs_proto::locks::LockKind;
 use gfs_proto::locks::ranges::Span;
 use gfs_proto::trace;
-use rustix::fs::{FallocateFlags, OFlags};
+use rustix::fs::OFlags;
 use tokio::time::Instant;
 
 use crate::attributes::conversion::{self, placeholder_attributes};
@@ -28,7 +27,7 @@ use crate::errno::{KernelResult, into_errno};
 use crate::fuse::capabilities::negotiate;
 use crate::fuse::directory_reply::{reply_names, reply_names_and_attributes};
 use crate::fuse::dispatch::{FuseHandler, run_name_change};
-use crate::fuse::flags::{cache_flags, file_type_of_mode, sync_scope, to_open_flags};
+use crate::fuse::flags::{cache_flags, sync_scope, to_open_flags};
 use crate::fuse::lock_calls::KernelLock;
 use crate::fuse::reply::{
     GENERATION, forget_unsent, reply_attributes, reply_data, reply_empty, reply_entry, reply_xattr,
@@ -110,15 +109,7 @@ impl Filesystem for FuseHandler {
             tree.calls_that_describe(id).run(caller, Order::Free, reply, stat, send).await;
         });
     }
-    fn statx(
-        &self,
-        request: &Request,
-        ino: INodeNo,
-        _: Option<FileHandle>,
-        _: u32,
-        _: StatxMask,
-        reply: ReplyStatx,
-    ) {
+    fn statx(&self, request: &Request, ino: INodeNo, _: Option<FileHandle>, _: StatxMask, reply: ReplyStatx) {
         self.answer("statx", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
             let stat = tree.stat(caller, id, false);
@@ -138,26 +129,22 @@ impl Filesystem for FuseHandler {
         &self,
         request: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        owner: Option<u32>,
-        group: Option<u32>,
-        length: Option<u64>,
-        accessed: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         handle: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
         unprivileged: bool,
         reply: ReplyAttr,
     ) {
         self.answer("setattr", request, move |tree, caller| async move {
             let id = tree.view.entry_id(ino);
-            let owner = owner.map(|owner| tree.view.users.apply(owner));
-            let group = group.map(|group| tree.view.groups.apply(group));
-            let update = AttributeUpdate { length, mode, owner, group, accessed, modified, unprivileged };
+            let update = AttributeUpdate {
+                length: changes.size,
+                mode: changes.mode.map(|mode| mode.bits().into()),
+                owner: changes.uid.map(|owner| tree.view.users.apply(owner)),
+                group: changes.gid.map(|group| tree.view.groups.apply(group)),
+                accessed: changes.atime,
+                modified: changes.mtime,
+                unprivileged,
+            };
             let change = async {
                 match handle {
                     Some(_) => tree.set_attributes(id, update).await,
@@ -192,26 +179,35 @@ impl Filesystem for FuseHandler {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        kind: FileType,
+        mode: Mode,
+        _: Mode,
         device: u32,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let Some(kind) = file_type_of_mode(mode) else { return reply.error(Errno::EINVAL) };
-        self.make(request, parent, name, None, NewEntry { kind, mode, owner, device }, reply);
+        self.make(
+            request,
+            parent,
+            name,
+            None,
+            NewEntry { kind, mode: mode.bits().into(), owner, device },
+            reply,
+        );
     }
     fn mkdir(
         &self,
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let wanted = NewEntry { kind: FileType::Directory, mode, owner, device: 0 };
+        let wanted = NewEntry { kind: FileType::Directory, mode: mode.bits().into(), owner, device: 0 };
         self.make(request, parent, name, None, wanted, reply);
     }
     fn symlink(
@@ -221,6 +217,7 @@ impl Filesystem for FuseHandler {
         name: &OsStr,
         target: &Path,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let wanted = NewEntry { kind: FileType::Symlink, mode: 0o777, owner, device: 0 };
@@ -286,7 +283,7 @@ impl Filesystem for FuseHandler {
             let open = tree.open(caller, id, access, wanted);
             let send = |reply: ReplyOpen, opened| match opened {
                 Ok((handle, caching)) => {
-                    reply.opened(FileHandle(handle), cache_flags(to_open_flags(how.0), caching))
+                    reply.opened(FileHandle(handle), cache_flags(to_open_flags(how), caching))
                 }
                 Err(error) => reply.error(error),
             };
@@ -301,15 +298,16 @@ impl Filesystem for FuseHandler {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        how: i32,
+        mode: Mode,
+        _: Mode,
+        how: OpenFlags,
         _: bool,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let name = name.to_owned();
-        let wanted = NewEntry { kind: FileType::RegularFile, mode, owner, device: 0 };
+        let wanted = NewEntry { kind: FileType::RegularFile, mode: mode.bits().into(), owner, device: 0 };
         self.answer("create", request, move |tree, caller| async move {
             let parent = tree.view.entry_id(parent);
             let create = Box::pin(tree.create(caller, (parent, &name), &wanted, to_open_flags(how)));
@@ -359,7 +357,7 @@ impl Filesystem for FuseHandler {
     ) {
         let (data, length) = (gfs_proto::buffer::copy_from_slice(data), data.len());
         // Pages of a mapped file are written at their offset, even if the file was opened to append.
-        let opened = to_open_flags(opened.0);
+        let opened = to_open_flags(opened);
         let is_page = how.contains(WriteFlags::FUSE_WRITE_CACHE);
         let appends = opened.contains(OFlags::APPEND) && !is_page;
         // For `O_SYNC` and `O_DSYNC`, sync only direct writes here: after a cached write, the kernel calls
@@ -374,7 +372,7 @@ impl Filesystem for FuseHandler {
                 if unprivileged {
                     tree.clear_set_id_bits(&handle.file).await?;
                 }
-                handle.write(Some(offset).filter(|_| !appends), data).await?;
+                handle.write((!appends).then_some(offset), data).await?;
                 match synced.filter(|_| is_direct) {
                     Some(what) => handle.save(ReportingCall::Write, what).await,
                     None => Ok(()),
@@ -457,11 +455,10 @@ impl Filesystem for FuseHandler {
         owner: LockOwner,
         first: u64,
         last: u64,
-        how: i32,
-        pid: u32,
+        how: LockType,
         reply: ReplyLock,
     ) {
-        let locker = Locker { owner: calls::LockOwner(owner.0), pid, handle: handle.0 };
+        let locker = Locker { owner: calls::LockOwner(owner.0), pid: 0, handle: handle.0 };
         let span = Span::inclusive(first, last);
         self.test_lock(request, KernelLock { inode, kind: LockKind::Fcntl, locker, span, how }, reply);
     }
@@ -473,7 +470,7 @@ impl Filesystem for FuseHandler {
         owner: LockOwner,
         first: u64,
         last: u64,
-        how: i32,
+        how: LockType,
         pid: u32,
         waits: bool,
         reply: ReplyEmpty,
@@ -488,7 +485,7 @@ impl Filesystem for FuseHandler {
         inode: INodeNo,
         handle: FileHandle,
         owner: LockOwner,
-        how: i32,
+        how: LockType,
         pid: u32,
         waits: bool,
         reply: ReplyEmpty,
@@ -509,11 +506,11 @@ impl Filesystem for FuseHandler {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         // Only plain `fallocate` is supported: the cluster can neither reserve space nor punch holes.
-        if !FallocateFlags::from_bits_retain(mode.cast_unsigned()).is_empty() {
+        if !mode.is_empty() {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let is_root = request.uid() == Some(0);
@@ -602,8 +599,9 @@ impl Filesystem for FuseHandler {
         ino: INodeNo,
         name: &OsStr,
         value: &[u8],
-        how: i32,
+        how: XattrFlags,
         _: u32,
+        _: bool,
         reply: ReplyEmpty,
     ) {
         let name = name.to_owned();
@@ -657,11 +655,11 @@ impl Filesystem for FuseHandler {
     // After the answer ENOSYS, the kernel handles these calls itself and does not send them again.
     refused_calls! {
         access(INodeNo, AccessFlags) -> ReplyEmpty: ENOSYS;
-        lseek(INodeNo, FileHandle, i64, i32) -> ReplyLseek: ENOSYS;
+        lseek(INodeNo, FileHandle, u64, Whence) -> ReplyLseek: ENOSYS;
         copy_file_range(INodeNo, FileHandle, u64, INodeNo, FileHandle, u64, u64, CopyFileRangeFlags)
-            -> ReplyWrite: ENOSYS;
-        poll(INodeNo, FileHandle, PollNotifier, PollEvents, PollFlags) -> ReplyPoll: ENOSYS;
-        tmpfile(INodeNo, u32, u32, i32, bool, Owner) -> ReplyCreate: ENOSYS;
+            -> ReplyCopyFileRange: ENOSYS;
+        poll(INodeNo, FileHandle, PollEvents, Option<PollNotifier>) -> ReplyPoll: ENOSYS;
+        tmpfile(INodeNo, Mode, Mode, OpenFlags, bool, Owner, &[SecurityContext<'_>]) -> ReplyCreate: ENOSYS;
         ioctl(INodeNo, FileHandle, IoctlFlags, u32, &[u8], u32) -> ReplyIoctl: ENOTTY;
     }
 }

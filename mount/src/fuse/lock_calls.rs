@@ -1,9 +1,8 @@
 //! Converts the kernel's calls on locks, and decides what ends them early.
 
-use fuser::{Errno, INodeNo, ReplyEmpty, ReplyLock, Request};
+use fuser::{Errno, INodeNo, LockType, ReplyEmpty, ReplyLock, Request};
 use gfs_proto::locks::ranges::{LockMode, Span};
 use gfs_proto::locks::{LockKind, LockRange, LockTarget};
-use rustix::process::FlockType;
 
 use crate::errno::KernelResult;
 use crate::fuse::dispatch::FuseHandler;
@@ -11,10 +10,6 @@ use crate::fuse::reply::reply_empty;
 use crate::killed::{Order, wait_until_killed};
 use crate::locks::Locks;
 use crate::locks::calls::{FoundLock, LockCall, Locker};
-
-const SHARED: i32 = FlockType::ReadLock as i32;
-const EXCLUSIVE: i32 = FlockType::WriteLock as i32;
-const UNLOCKED: i32 = FlockType::Unlocked as i32;
 
 /// A call on a lock, as the kernel has sent it.
 #[derive(Clone, Copy)]
@@ -24,16 +19,15 @@ pub(super) struct KernelLock {
     pub(super) locker: Locker,
     /// `None` if it has no byte.
     pub(super) span: Option<Span>,
-    /// `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
-    pub(super) how: i32,
+    pub(super) how: LockType,
 }
 
 impl KernelLock {
     fn range(self) -> KernelResult<LockRange> {
         let mode = match self.how {
-            SHARED => LockMode::Shared,
-            EXCLUSIVE => LockMode::Exclusive,
-            _ => return Err(Errno::EINVAL),
+            LockType::Read => LockMode::Shared,
+            LockType::Write => LockMode::Exclusive,
+            LockType::Unlock => return Err(Errno::EINVAL),
         };
         Ok(LockRange { span: self.span.ok_or(Errno::EINVAL)?, mode })
     }
@@ -54,7 +48,7 @@ impl FuseHandler {
     }
 
     pub(super) fn set_lock(&self, request: &Request, lock: KernelLock, waits: bool, reply: ReplyEmpty) {
-        if lock.how == UNLOCKED {
+        if lock.how == LockType::Unlock {
             let (Ok((locks, target)), Some(span)) = (self.locks_for(lock), lock.span) else {
                 return reply.error(Errno::EINVAL);
             };
@@ -89,10 +83,11 @@ impl FuseHandler {
         self.answer("getlk", request, move |_, caller| async move {
             match unless(wait_until_killed(caller), locks.test(call)).await {
                 Ok(Some(FoundLock { range, pid })) => {
-                    let how = if range.mode == LockMode::Exclusive { EXCLUSIVE } else { SHARED };
+                    let how =
+                        if range.mode == LockMode::Exclusive { LockType::Write } else { LockType::Read };
                     reply.locked(range.span.start(), range.span.last(), how, pid);
                 }
-                Ok(None) => reply.locked(0, 0, UNLOCKED, 0),
+                Ok(None) => reply.locked(0, 0, LockType::Unlock, 0),
                 Err(error) => reply.error(error),
             }
         });

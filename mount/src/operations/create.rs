@@ -138,7 +138,8 @@ impl Tree {
         let is_directory = wanted.kind == FileType::Directory;
         let set_gid = if is_directory && parent.group.is_some() { SET_GID } else { 0 };
         let uid = self.view.users.apply(wanted.owner.uid);
-        let owner = self.rights.owner_of_new(Owner { uid, gid: self.view.groups.apply(wanted.owner.gid) });
+        let gid = self.view.groups.apply(wanted.owner.gid);
+        let owner = self.rights.owner_of_new(Owner { uid, gid, ..wanted.owner });
         Ok(AttributeUpdate {
             mode: Some(mode & MODE | set_gid),
             owner: Some(owner.uid),

@@ -2,9 +2,8 @@
 
 use std::ffi::OsStr;
 
-use fuser::Errno;
+use fuser::{Errno, XattrFlags};
 use gfs_client::fs::EntryId;
-use rustix::fs::XattrFlags;
 use tokio::time::Instant;
 
 use super::tree::Tree;
@@ -51,11 +50,11 @@ impl Tree {
         id: EntryId,
         key: &OsStr,
         value: Vec<u8>,
-        flags: i32,
+        flags: XattrFlags,
     ) -> KernelResult<()> {
-        let flags = XattrFlags::from_bits_retain(flags.cast_unsigned());
         let set = self.fs.set_extended(id, storable_xattr_name(key)?, value);
-        let set = match (flags.contains(XattrFlags::CREATE), flags.contains(XattrFlags::REPLACE)) {
+        let set = match (flags.contains(XattrFlags::XATTR_CREATE), flags.contains(XattrFlags::XATTR_REPLACE))
+        {
             (false, false) => set,
             (true, false) => set.only_new(),
             (false, true) => set.only_existing(),
@@ -69,7 +68,9 @@ impl Tree {
         match set {
             Ok(entry) => self.finish_change(AttributeReport { entry, asked }).await,
             Err(error) if is_not_found(&error) && self.is_gone(id).await => Err(Errno::ENOENT),
-            Err(error) if is_not_found(&error) && flags.contains(XattrFlags::REPLACE) => Err(Errno::NO_XATTR),
+            Err(error) if is_not_found(&error) && flags.contains(XattrFlags::XATTR_REPLACE) => {
+                Err(Errno::NO_XATTR)
+            }
             Err(error) if is_too_large(&error) => Err(Errno::ENOSPC),
             Err(error) if storable_xattr_name(key)?.starts_with(TRUSTED) => Err(into_errno_of_owner(error)),
             Err(error) => Err(to_errno(&error)),

@@ -50,7 +50,7 @@ fn box_function(mut function: ImplItemFn) -> Result<ImplItemFn> {
 
 /// Moves the body of each `async fn` to a boxed method of the type itself, which the trait's method calls.
 fn box_methods(mut block: ItemImpl) -> Result<TokenStream> {
-    let Some(name) = block.trait_.as_ref().and_then(|(_, path, _)| path.segments.last()) else {
+    let Some(name) = block.trait_.as_ref().and_then(|(path, _)| path.segments.last()) else {
         return Err(Error::new_spanned(block.impl_token, "box each function of this `impl` on its own"));
     };
     let prefix = name.ident.to_string().to_lowercase();
@@ -148,10 +148,10 @@ impl LifetimeNamer {
 
 impl VisitMut for LifetimeNamer {
     fn visit_receiver_mut(&mut self, receiver: &mut syn::Receiver) {
-        if let Some((_, elided @ None)) = &mut receiver.reference {
+        if let syn::ReceiverKind::Reference(_, elided @ None, _) = &mut receiver.kind {
             *elided = Some(self.take());
         }
-        self.visit_type_mut(&mut receiver.ty);
+        visit_mut::visit_receiver_mut(self, receiver);
     }
     fn visit_type_reference_mut(&mut self, reference: &mut syn::TypeReference) {
         reference.lifetime.get_or_insert_with(|| self.take());
@@ -168,5 +168,5 @@ impl VisitMut for LifetimeNamer {
     }
     // The lifetimes in `Fn(&T)` and `fn(&T)` belong to those functions.
     fn visit_parenthesized_generic_arguments_mut(&mut self, _: &mut syn::ParenthesizedGenericArguments) {}
-    fn visit_type_bare_fn_mut(&mut self, _: &mut syn::TypeBareFn) {}
+    fn visit_type_fn_ptr_mut(&mut self, _: &mut syn::TypeFnPtr) {}
 }

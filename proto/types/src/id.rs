@@ -49,44 +49,54 @@ id!(
 );
 id!(
     /// Counts the grants of one chunk. A replica with a lower version is stale (GFS §4.5).
-    ChunkVersion(u64), "v"
+    ChunkVersion(u64),
+    "v"
 );
 id!(
     /// Position of a chunk in its file, from 0.
-    ChunkIndex(u32), "#"
+    ChunkIndex(u32),
+    "#"
 );
 id!(
     /// Identifies a chunkserver; assigned when it first registers, never reused.
-    ServerId(u64), "s"
+    ServerId(u64),
+    "s"
 );
 id!(
     /// Identifies a master or shadow; never reused. It may be long: show people [`MasterId::name`].
-    MasterId(u64), "m"
+    MasterId(u64),
+    "m"
 );
 id!(
     /// Identifies a file or directory; never reused, unlike its path.
-    EntryId(u64), "e"
+    EntryId(u64),
+    "e"
 );
 id!(
     /// Identifies a client session.
-    ClientId(u64), "k"
+    ClientId(u64),
+    "k"
 );
 id!(
     /// The Raft term of a leader.
-    Term(u64), "t"
+    Term(u64),
+    "t"
 );
 id!(
     /// Index in the masters' log; the `rev` of a reply.
-    LogIndex(u64), "i"
+    LogIndex(u64),
+    "i"
 );
 id!(
     /// Identifies one run of a chunkserver process. The server takes a new epoch at each start, and whenever
     /// it notices that it was paused.
-    Epoch(u64), "ep"
+    Epoch(u64),
+    "ep"
 );
 id!(
     /// Number of a mutation within one version of a chunk, from 1 (GFS §3.1).
-    Serial(u64), "n"
+    Serial(u64),
+    "n"
 );
 
 impl ChunkVersion {

@@ -142,11 +142,11 @@ impl State {
             confirmed: true,
             ..Grant::default()
         };
-        for i in 0..SERVERS {
+        for (i, server) in state.servers.iter_mut().enumerate() {
             if has(members, i) {
-                state.servers[i] = Server { version: 1, adopted: 1, valid: true, ..Server::default() };
+                *server = Server { version: 1, adopted: 1, valid: true, ..Server::default() };
             } else {
-                state.servers[i].dead = !config.join;
+                server.dead = !config.join;
             }
         }
         state.servers[0].role = Role::Active;

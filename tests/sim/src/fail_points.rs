@@ -10,7 +10,7 @@ use anyhow::Result;
 use gfs_proto::fault::{self, POINTS, Point, SimulationHooks};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::runtime::{Handle, Id};
 
 use crate::hosts::{Role, Server, Servers};
@@ -119,7 +119,7 @@ impl Points {
         if plan.points.is_none() || self.dice.random_bool(0.5) {
             return Ok(Vec::new());
         }
-        let chosen: Vec<Point> = POINTS.choose_multiple(&mut self.dice, FOCUS).copied().collect();
+        let chosen: Vec<Point> = POINTS.sample(&mut self.dice, FOCUS).copied().collect();
         let clients = plan.client_hosts as u64;
         let servers = servers.all.values().map(|server| (server.number, Some(server.role)));
         let hosts: Vec<_> = servers.chain((0..clients).map(|client| (CLIENTS + client, None))).collect();
@@ -152,7 +152,7 @@ impl Points {
         };
         let fitting: Vec<Point> = POINTS.iter().filter(|point| fits(point.name, role)).copied().collect();
         let count = self.dice.random_range(1..=ARMED_MAX);
-        let chosen: Vec<Point> = fitting.choose_multiple(&mut self.dice, count).copied().collect();
+        let chosen: Vec<Point> = fitting.sample(&mut self.dice, count).copied().collect();
         let lines: Vec<String> = chosen
             .iter()
             .map(|point| {

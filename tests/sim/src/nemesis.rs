@@ -16,7 +16,7 @@ use gfs_proto::id::ChunkHandle;
 use gfs_proto::random::SeededRandom;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use crate::clients::Phase;

@@ -9,7 +9,7 @@ use gfs_proto::coding::Code;
 use gfs_proto::fault;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::hosts::{ROOT_GROUP, Role};
 use crate::nemesis::Fault;
@@ -172,7 +172,7 @@ fn last_lost(seed: u64, time: Duration, faults: &BTreeSet<Fault>) -> Option<Dura
     let dice = &mut StdRng::seed_from_u64(seed ^ 0x1057);
     let begins = millis(dice, 1_000..=5_000);
     let happens = dice.random_bool(1.0 / 3.0) && time >= LAST_LOST_TIME_MIN;
-    Some(begins).filter(|_| happens && !faults.contains(&Fault::BitRot))
+    (happens && !faults.contains(&Fault::BitRot)).then_some(begins)
 }
 
 /// Chooses a master with a wrong clock, in half of the seeds with at least three masters.

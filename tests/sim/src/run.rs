@@ -117,9 +117,7 @@ fn start_seeded_thread<T: Send + 'static>(
     seed: u64,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<JoinHandle<T>> {
-    mad_turmoil::rand::set_rng(<rand_seeding::rngs::StdRng as rand_seeding::SeedableRng>::seed_from_u64(
-        seed,
-    ));
+    mad_turmoil::rand::set_rng(<rand::rngs::StdRng as rand::SeedableRng>::seed_from_u64(seed));
     Ok(std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
         let _clocks = SimClocksGuard::init();
         work()

@@ -23,9 +23,13 @@ impl<'a> Signer<'a> {
         Self { key, timestamp, scope: format!("{day}/{region}/s3/aws4_request") }
     }
 
+    /// The time goes into the header `Date` if the request has that, and otherwise into `x-amz-date`.
     pub(super) fn sign_in_header<'r>(&self, request: Request<'r>) -> Request<'r> {
-        let mut request =
-            request.header("x-amz-content-sha256", PAYLOAD).header("x-amz-date", &self.timestamp);
+        let mut request = request.header("x-amz-content-sha256", PAYLOAD);
+        match request.headers.iter_mut().find(|(name, _)| name == "date") {
+            Some((_, date)) => date.clone_from(&self.timestamp),
+            None => request = request.header("x-amz-date", &self.timestamp),
+        }
         let names = sort_headers(&mut request);
         let (id, scope, signature) = (&self.key.id, &self.scope, self.signature(&request, &names));
         let value =

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Result, ensure};
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 
 use super::history::{Effect, History, Look, Times};
@@ -153,7 +153,7 @@ impl Program<'_> {
         let chosen =
             SystemTime::UNIX_EPOCH + Duration::from_nanos(dice.random_range(1..1_000_000_000_000_000_000));
         let way = dice.random_range(0..4);
-        let effect = Effect::Attributes(Some(chosen).filter(|_| way == 0));
+        let effect = Effect::Attributes((way == 0).then_some(chosen));
         let number = lock(&self.file.history).begin(self.mount, effect);
         match way {
             0 => File::open(&self.path)?.set_modified(chosen)?,

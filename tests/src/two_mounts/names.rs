@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::history::{Look, Span};

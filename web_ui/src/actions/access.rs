@@ -1,7 +1,7 @@
 //! Makes, renews and removes keys for S3, users and tokens, and disables users.
 
 use gfs_client::fs::{User, UserKind};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::plan::{Plan, choice, input};
 use crate::address::Fields;
@@ -18,7 +18,7 @@ const KINDS: [(&str, &str); 5] = [
     ("host", "Host: a machine whose mount serves its users"),
 ];
 
-fn expiry_input(fields: &Fields, if_empty: &str) -> Markup {
+fn expiry_input(fields: &Fields, if_empty: &str) -> Html {
     input("Expires", "expires", fields.text("expires"), &format!("Such as 90d, or a date. {if_empty}"))
 }
 

@@ -1,7 +1,7 @@
 //! The HTML of dialogs, and of the answers to them.
 
 use gfs_proto::overview::Color;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::plan::Plan;
 use crate::address::Fields;
@@ -9,7 +9,7 @@ use crate::look::parts;
 use crate::look::values::{name, sentence};
 use crate::shell::{Failure, Outcome};
 
-pub(super) fn form(plan: &Plan, fields: &Fields, key: &str, failure: Option<&Failure>) -> Markup {
+pub(super) fn form(plan: &Plan, fields: &Fields, key: &str, failure: Option<&Failure>) -> Html {
     // As one encoded field, because browsers change the line breaks in the values of forms, and names may have some.
     let mut about = form_urlencoded::Serializer::new(String::new());
     about.append_pair("do", fields.text("do")).append_pair("key", key).append_pair("asked", "yes");
@@ -34,7 +34,7 @@ pub(super) fn form(plan: &Plan, fields: &Fields, key: &str, failure: Option<&Fai
     }
 }
 
-pub(super) fn preview(plan: &Plan, fields: &Fields) -> Markup {
+pub(super) fn preview(plan: &Plan, fields: &Fields) -> Html {
     let commands: Vec<String> = plan.commands.iter().map(ToString::to_string).collect();
     html! {
         div #preview {
@@ -52,15 +52,15 @@ pub(super) fn preview(plan: &Plan, fields: &Fields) -> Markup {
     }
 }
 
-pub(super) fn message(title: &str, body: Markup) -> Markup {
+pub(super) fn message(title: &str, body: Html) -> Html {
     html! { div.dialog { h2 #dialog-title { (title) } (body) footer { button.primary type="button" data-close { "Close" } } } }
 }
 
-pub(crate) fn refusal(failure: &Failure) -> Markup {
+pub(crate) fn refusal(failure: &Failure) -> Html {
     message("Nothing was changed", html! { div.failure { (parts::note(Color::Red, &failure.text)) } })
 }
 
-pub(crate) fn unknown_outcome(failure: &Failure) -> Markup {
+pub(crate) fn unknown_outcome(failure: &Failure) -> Html {
     let body = html! {
         p { "The cluster has not confirmed the change. The web UI does not repeat it: check whether it was made before you try again." }
         div.failure { (parts::note(Color::Yellow, &format!("It may have happened: {}", failure.text))) }
@@ -69,7 +69,7 @@ pub(crate) fn unknown_outcome(failure: &Failure) -> Markup {
 }
 
 /// The answer to a form that has succeeded. It is the only place where a secret appears.
-pub(super) fn done(plan: &Plan, outcome: &Outcome) -> Markup {
+pub(super) fn done(plan: &Plan, outcome: &Outcome) -> Html {
     let secret =
         |label: &str, text: &str| html! { div.field.secret { span { (label) } (parts::command(text)) } };
     let shown = match outcome {

@@ -1,7 +1,7 @@
 //! Drains and scrubs disks.
 
 use gfs_proto::id::ServerId;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::plan::Plan;
 use crate::address::Fields;
@@ -27,7 +27,7 @@ impl NamedDisk {
         CommandLine::new(verb).operand(self.server.to_string()).operand(&self.directory)
     }
 
-    fn markup(&self) -> Markup {
+    fn markup(&self) -> Html {
         html! { strong { (name(&self.directory)) } " of " strong { (self.server.to_string()) } }
     }
 

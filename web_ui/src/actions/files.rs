@@ -8,7 +8,7 @@ use gfs_client::fs::{Attributes, EntryId, Usage, Version, Versioning};
 use gfs_proto::overview::Color;
 use gfs_proto::path::Name;
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_rough_duration};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::new_entries::{command_for_directory, commands_for_parents, is_bucket_path, new_file};
 use super::plan::{Plan, input};
@@ -39,7 +39,7 @@ pub(super) async fn shown_entry<'a>(
 }
 
 /// Says what becomes of an entry that is deleted or replaced. Also returns the name to type, if it may be gone for good.
-async fn fate(context: &Context<'_>, path: &str, entry: &Attributes) -> (Markup, Option<String>) {
+async fn fate(context: &Context<'_>, path: &str, entry: &Attributes) -> (Html, Option<String>) {
     if entry.is_file() && entry.links == 1 && context.versioning(directory_of(path)).await == Versioning::On {
         return (html! { p.muted { "It stays as an older version." } }, None);
     }
@@ -271,7 +271,7 @@ async fn removal(
     fields: &Fields,
     entry: &Attributes,
     command: CommandLine,
-    what: Markup,
+    what: Html,
 ) -> Plan {
     let path = fields.text("path");
     let (fate, typed) = fate(context, path, entry).await;

@@ -19,7 +19,7 @@ mod share_links;
 mod trash;
 
 use futures::FutureExt;
-use maud::Markup;
+use maud::Html;
 
 use self::plan::Plan;
 use crate::address::Fields;
@@ -47,9 +47,9 @@ const OF_ROOT_KEY: [&str; 12] = [
 /// The answer to a form.
 pub(crate) enum Answer {
     /// A message, or a dialog with a secret.
-    Done(Markup),
+    Done(Html),
     /// The dialog again, with what is wrong.
-    Refused(Markup),
+    Refused(Html),
 }
 
 async fn plan(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
@@ -101,7 +101,7 @@ async fn plan(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
 }
 
 /// The dialog of an action. `key` lets its form be sent once.
-pub(crate) async fn ask(context: &Context<'_>, fields: &Fields, key: &str) -> Result<Markup, Failure> {
+pub(crate) async fn ask(context: &Context<'_>, fields: &Fields, key: &str) -> Result<Html, Failure> {
     if fields.text("do") == "readers" {
         return readers::show(context, fields).await;
     }
@@ -109,7 +109,7 @@ pub(crate) async fn ask(context: &Context<'_>, fields: &Fields, key: &str) -> Re
 }
 
 /// The part of a dialog that follows what is typed.
-pub(crate) async fn preview(context: &Context<'_>, fields: &Fields) -> Result<Markup, Failure> {
+pub(crate) async fn preview(context: &Context<'_>, fields: &Fields) -> Result<Html, Failure> {
     Ok(dialog::preview(&plan(context, fields).await?, fields))
 }
 

@@ -1,7 +1,7 @@
 //! Changes the owner, group and mode of an entry, and whether new buckets are private.
 
 use gfs_client::fs::{Attributes, User};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::access::plain_users;
 use super::files::shown_entry;
@@ -109,7 +109,7 @@ pub(super) async fn change(context: &Context<'_>, fields: &Fields) -> Result<Pla
 }
 
 /// What a mode allows.
-fn in_words(mode: u32, is_directory: bool) -> Markup {
+fn in_words(mode: u32, is_directory: bool) -> Html {
     let rights = |shift: u32| match (mode >> shift & 0o7, is_directory) {
         (0o7, true) | (0o6 | 0o7, false) => "can read and write",
         (0o5, true) | (0o4 | 0o5, false) => "can read",

@@ -1,7 +1,7 @@
 //! What an action asks, and what it would run.
 
 use gfs_proto::text::escape_controls;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::share_links::WantedLink;
 use crate::address::Fields;
@@ -14,13 +14,13 @@ pub(super) struct Plan {
     pub(super) verb: &'static str,
     pub(super) is_destructive: bool,
     /// Explanations and inputs.
-    pub(super) body: Markup,
+    pub(super) body: Html,
     /// The fields that say what the action is about. The form sends them again.
     pub(super) hidden: Vec<(&'static str, String)>,
     pub(super) commands: Vec<CommandLine>,
     pub(super) shared: Option<WantedLink>,
     /// What the typed values would mean. It follows each key.
-    pub(super) effect: Option<Markup>,
+    pub(super) effect: Option<Html>,
     /// Why the action can't run with what was typed so far.
     pub(super) lack: Option<String>,
     /// What the user has to accept with a tick.
@@ -65,7 +65,7 @@ impl Plan {
 }
 
 /// An input with its label. `hint` stands below it.
-pub(super) fn input(label: &str, name: &str, value: &str, hint: &str) -> Markup {
+pub(super) fn input(label: &str, name: &str, value: &str, hint: &str) -> Html {
     html! {
         label.field {
             span { (label) }
@@ -76,7 +76,7 @@ pub(super) fn input(label: &str, name: &str, value: &str, hint: &str) -> Markup 
 }
 
 /// A choice among values, each with its label.
-pub(super) fn choice(label: &str, name: &str, chosen: &str, options: &[(&str, &str)]) -> Markup {
+pub(super) fn choice(label: &str, name: &str, chosen: &str, options: &[(&str, &str)]) -> Html {
     html! {
         label.field {
             span { (label) }

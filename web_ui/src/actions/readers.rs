@@ -2,7 +2,7 @@
 
 use gfs_proto::overview::Color;
 use gfs_proto::text::show_count;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::dialog::message;
 use super::files::shown_entry;
@@ -15,7 +15,7 @@ use crate::shell::{CommandLine, Failure, Readers};
 /// A longer list is of no use in a dialog. The command prints all of it.
 const READERS_MAX: usize = 200;
 
-pub(super) async fn show(context: &Context<'_>, fields: &Fields) -> Result<Markup, Failure> {
+pub(super) async fn show(context: &Context<'_>, fields: &Fields) -> Result<Html, Failure> {
     if !context.viewer.knows_users() {
         return Err(Failure::new("Only administrators see who can read a file."));
     }

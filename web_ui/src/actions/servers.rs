@@ -5,7 +5,7 @@ use std::time::Duration;
 use gfs_proto::id::ServerId;
 use gfs_proto::overview::Color;
 use gfs_proto::text::count_of;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::plan::{Plan, input};
 use crate::address::Fields;
@@ -21,7 +21,7 @@ fn server_of(fields: &Fields) -> Result<ServerId, Failure> {
 }
 
 /// What `gfs ok-to-stop` says. That is dear, so it is asked only when the dialog opens.
-async fn stop_check(context: &Context<'_>, fields: &Fields, server: ServerId) -> Markup {
+async fn stop_check(context: &Context<'_>, fields: &Fields, server: ServerId) -> Html {
     if fields.has("asked") || !context.viewer.is_admin() {
         return html! {};
     }

@@ -6,7 +6,7 @@ use gfs_client::fs::EntryId;
 use gfs_proto::access::LINK_LIFETIME_MAX;
 use gfs_proto::overview::Color;
 use gfs_proto::text::count_of;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::files::shown_entry;
 use super::plan::{Plan, choice};
@@ -64,7 +64,7 @@ pub(super) async fn share(context: &Context<'_>, fields: &Fields) -> Result<Plan
     Ok(plan.keeping(fields, &["path", "id"]))
 }
 
-fn token_note(expires: SystemTime, lifetime: Duration, now_ms: u64) -> Markup {
+fn token_note(expires: SystemTime, lifetime: Duration, now_ms: u64) -> Html {
     let is_earlier = Duration::from_millis(ms_of(expires).saturating_sub(now_ms)) < lifetime;
     let color = if is_earlier { Color::Yellow } else { Color::Grey };
     html! {
@@ -79,7 +79,7 @@ fn token_note(expires: SystemTime, lifetime: Duration, now_ms: u64) -> Markup {
 }
 
 /// Says that the links at or below a path end, if the viewer knows of any.
-pub(super) async fn ending_links(context: &Context<'_>, path: &str) -> Markup {
+pub(super) async fn ending_links(context: &Context<'_>, path: &str) -> Html {
     let text = match context.viewer.known_links(context.fs, path).await.len() {
         0 => return html! {},
         1 => "1 share link is revoked permanently.".to_owned(),

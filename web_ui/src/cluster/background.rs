@@ -2,7 +2,7 @@
 
 use gfs_proto::overview::{BackgroundTask, ClusterOverview, Color, DoorOverview, FindingChange, Light};
 use gfs_proto::text::{count_of, show_count};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::look::parts::{self, ROWS_MAX, fact};
 use crate::look::values::{moment, name, rough, sentence};
@@ -12,7 +12,7 @@ const CHANGES_MAX: usize = 8;
 /// Tasks that are shown at once. The others unfold.
 const TASKS_SHOWN_MAX: usize = 4;
 
-pub(super) fn show(overview: &ClusterOverview, changes: Option<&[FindingChange]>) -> Markup {
+pub(super) fn show(overview: &ClusterOverview, changes: Option<&[FindingChange]>) -> Html {
     let now = overview.measured_at_ms;
     let when = |at: Option<u64>, never: &str| {
         at.map_or_else(|| html! { span.muted { (never) } }, |at| moment(at, now))
@@ -42,7 +42,7 @@ pub(super) fn show(overview: &ClusterOverview, changes: Option<&[FindingChange]>
     }
 }
 
-fn tasks(overview: &ClusterOverview) -> Markup {
+fn tasks(overview: &ClusterOverview) -> Html {
     let mut tasks: Vec<&BackgroundTask> = overview.tasks.iter().collect();
     tasks.sort_by_key(|task| std::cmp::Reverse((color_of(task, overview), task.failures)));
     let (first, more) = tasks.split_at(tasks.len().min(TASKS_SHOWN_MAX));
@@ -52,7 +52,7 @@ fn tasks(overview: &ClusterOverview) -> Markup {
     }
 }
 
-fn task_table(tasks: &[&BackgroundTask], overview: &ClusterOverview) -> Markup {
+fn task_table(tasks: &[&BackgroundTask], overview: &ClusterOverview) -> Html {
     html! {
         table {
             thead { tr { th.grow { "Task" } th.number { "Last success" } th.number.wide { "Failures" } } }
@@ -74,7 +74,7 @@ fn color_of(task: &BackgroundTask, overview: &ClusterOverview) -> Color {
     }
 }
 
-fn task_row(task: &BackgroundTask, overview: &ClusterOverview) -> Markup {
+fn task_row(task: &BackgroundTask, overview: &ClusterOverview) -> Html {
     html! {
         tr {
             td.grow { div.lead title=(task.name) {
@@ -90,7 +90,7 @@ fn task_row(task: &BackgroundTask, overview: &ClusterOverview) -> Markup {
     }
 }
 
-fn recent_changes(changes: &[FindingChange], now_ms: u64) -> Markup {
+fn recent_changes(changes: &[FindingChange], now_ms: u64) -> Html {
     let newest = changes.iter().rev().filter_map(|change| Some((change.at_ms, change.finding.as_ref()?)));
     html! {
         section {
@@ -113,7 +113,7 @@ fn recent_changes(changes: &[FindingChange], now_ms: u64) -> Markup {
     }
 }
 
-fn interfaces(interfaces: &[DoorOverview]) -> Markup {
+fn interfaces(interfaces: &[DoorOverview]) -> Html {
     let mut interfaces: Vec<&DoorOverview> = interfaces.iter().collect();
     interfaces.sort_by_key(|interface| interface.errors == 0);
     html! {

@@ -3,12 +3,12 @@
 use gfs_proto::overview::Color;
 use gfs_proto::pb::CodingOverview;
 use gfs_proto::text::{count_of, show_bytes, show_count};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::look::parts::{self, fact};
 use crate::look::values::sentence;
 
-pub(super) fn show(coding: &CodingOverview) -> Markup {
+pub(super) fn show(coding: &CodingOverview) -> Html {
     html! {
         section #coding {
             header.section { h2 { "Erasure coding" } }

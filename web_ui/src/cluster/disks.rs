@@ -5,7 +5,7 @@ use std::time::Duration;
 use gfs_proto::disk::{Disk, DiskHealth, DiskState, ScrubStatus, ServerDisks};
 use gfs_proto::overview::{ClusterOverview, Color};
 use gfs_proto::text::{count_of, show_bytes, show_count, show_precise_duration, show_rough_duration};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::health_checks;
 use crate::address::{Fields, Link};
@@ -30,7 +30,7 @@ pub(super) fn show(
     overview: &ClusterOverview,
     viewer: &Viewer,
     query: &Fields,
-) -> Markup {
+) -> Html {
     let servers = match servers {
         _ if overview.leader.is_empty() => Err(health_checks::list(overview, viewer)),
         None => Err(parts::note(Color::Grey, "The leader did not send the list of disks in time.")),
@@ -66,7 +66,7 @@ pub(super) fn show(
 }
 
 /// Names the servers of which rows or columns are missing.
-fn gaps(servers: &[ServerDisks]) -> Markup {
+fn gaps(servers: &[ServerDisks]) -> Html {
     let note = |text: &str, is_meant: fn(&ServerDisks) -> bool| {
         let names: Vec<String> =
             servers.iter().filter(|it| is_meant(it)).map(|it| it.server.to_string()).collect();
@@ -78,7 +78,7 @@ fn gaps(servers: &[ServerDisks]) -> Markup {
     }
 }
 
-fn table(rows: &[Row<'_>], query: &Fields, here: &Link) -> Markup {
+fn table(rows: &[Row<'_>], query: &Fields, here: &Link) -> Html {
     let (text, is_narrowed) = (query.text("find").trim(), query.has("only"));
     let is_server = rows.iter().any(|row| row.server.server.to_string() == text);
     let matches = |row: &&Row<'_>| {
@@ -145,7 +145,7 @@ impl Row<'_> {
             || self.disk.health.as_ref().is_some_and(is_troubled)
     }
 
-    fn state(&self) -> Markup {
+    fn state(&self) -> Html {
         let state = self.disk.state();
         if !self.server.alive {
             parts::state(Color::Grey, "silent")
@@ -160,7 +160,7 @@ impl Row<'_> {
         self.disk.health.as_ref().map_or_else(|| UNKNOWN.to_owned(), text)
     }
 
-    fn last_scrub(&self) -> Markup {
+    fn last_scrub(&self) -> Html {
         let Some(DiskHealth { scrub, .. }) = &self.disk.health else { return html! { (UNKNOWN) } };
         html! {
             @if let Some(ended) = scrub.last_ended { (moment(ms_of(ended), self.now_ms)) } @else { "none yet" }
@@ -169,7 +169,7 @@ impl Row<'_> {
         }
     }
 
-    fn cells(&self, query: &Fields, page: &Link) -> Markup {
+    fn cells(&self, query: &Fields, page: &Link) -> Html {
         let (used, total) =
             (self.disk.total_bytes.saturating_sub(self.disk.free_bytes), self.disk.total_bytes);
         html! {
@@ -186,7 +186,7 @@ impl Row<'_> {
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other states need no words")]
-    fn note(&self) -> Markup {
+    fn note(&self) -> Html {
         let left = count_of(self.disk.chunks, "chunk");
         let text = match self.disk.state() {
             _ if !self.server.alive => "Its server is down. These are the last known numbers.".to_owned(),
@@ -199,7 +199,7 @@ impl Row<'_> {
         html! { @if !text.is_empty() { (parts::note(self.color(), &text)) } }
     }
 
-    fn panel(&self, viewer: &Viewer, close: &Link) -> Markup {
+    fn panel(&self, viewer: &Viewer, close: &Link) -> Html {
         let (disk, server) = (self.disk, self.server.server);
         let takes_orders = viewer.is_admin() && self.server.alive && self.color() != Color::Red;
         html! {
@@ -238,7 +238,7 @@ impl Row<'_> {
     }
 }
 
-fn progress(scrub: &ScrubStatus) -> Markup {
+fn progress(scrub: &ScrubStatus) -> Html {
     html! {
         div.progress {
             p { "Scrubbing: " (show_bytes(scrub.verified_bytes)) " of about " (show_bytes(scrub.total_bytes)) "." }

@@ -1,7 +1,7 @@
 //! The failing health checks, the worst first, each with the command that mends it.
 
 use gfs_proto::overview::{ClusterOverview, Finding, Light};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::look::parts;
 use crate::look::values::{rough, sentence};
@@ -17,7 +17,7 @@ const ABOUT_CHUNKS: [Light; 5] = [
     Light::ChunksMisplaced,
 ];
 
-pub(super) fn list(overview: &ClusterOverview, viewer: &Viewer) -> Markup {
+pub(super) fn list(overview: &ClusterOverview, viewer: &Viewer) -> Html {
     let (first, more) = overview.findings.split_at(overview.findings.len().min(SHOWN_MAX));
     let row = |finding| row(finding, overview.measured_at_ms, viewer);
     html! {
@@ -32,7 +32,7 @@ pub(super) fn list(overview: &ClusterOverview, viewer: &Viewer) -> Markup {
     }
 }
 
-fn row(finding: &Finding, now_ms: u64, viewer: &Viewer) -> Markup {
+fn row(finding: &Finding, now_ms: u64, viewer: &Viewer) -> Html {
     let color = finding.color();
     let names = match viewer.is_admin() {
         true if finding.is(Light::Quota) => Some(("quotas", "Show the directories")),

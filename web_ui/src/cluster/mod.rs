@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use gfs_proto::front_page::Viewed;
 use gfs_proto::overview::Color;
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::time::timeout;
 
 use crate::address::Fields;
@@ -31,7 +31,7 @@ const EXTRAS_TIMEOUT: Duration = Duration::from_secs(3);
 const CHANGES_AGE: Duration = Duration::from_secs(86_400);
 
 /// The overview, the servers or the disks, as a whole document.
-pub(crate) async fn show(cluster: &dyn Viewed, viewer: &Viewer, screen: Screen, query: &Fields) -> Markup {
+pub(crate) async fn show(cluster: &dyn Viewed, viewer: &Viewer, screen: Screen, query: &Fields) -> Html {
     let is_day = query.text("span") == "day";
     let extras = async {
         if screen != Screen::Overview {

@@ -2,7 +2,7 @@
 
 use gfs_proto::overview::{ClusterOverview, Color, FindingChange, TrafficCurve};
 use gfs_proto::text::count_of;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{background, coding, health_checks, racks, tiles, volumes};
 use crate::look::chart::{Chart, Line};
@@ -38,7 +38,7 @@ pub(super) struct History {
     pub(super) changes: Option<Vec<FindingChange>>,
 }
 
-pub(super) fn hero(color: Color, headline: &str, text: &str) -> Markup {
+pub(super) fn hero(color: Color, headline: &str, text: &str) -> Html {
     html! {
         header.hero.(color.name()) {
             span.beacon role="img" aria-label=(color.word()) { (Icon::of(color)) }
@@ -47,7 +47,7 @@ pub(super) fn hero(color: Color, headline: &str, text: &str) -> Markup {
     }
 }
 
-pub(super) fn show(overview: &ClusterOverview, viewer: &Viewer, history: &History) -> Markup {
+pub(super) fn show(overview: &ClusterOverview, viewer: &Viewer, history: &History) -> Html {
     html! {
         (hero(overview.color(), &overview.headline(), &describe(overview)))
         (health_checks::list(overview, viewer))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use gfs_proto::overview::{ChunkserverOverview, ClusterOverview, Color};
 use gfs_proto::text::count_of;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::servers::{icon_of, master_state, server_state, used_bytes};
 use crate::address::Link;
@@ -28,7 +28,7 @@ pub(super) fn by_rack(overview: &ClusterOverview) -> Vec<(&str, Vec<&Chunkserver
     racks
 }
 
-pub(super) fn show(overview: &ClusterOverview) -> Markup {
+pub(super) fn show(overview: &ClusterOverview) -> Html {
     let is_labelled = overview.chunkservers.len() <= LABELLED_MAX;
     html! {
         section #racks {
@@ -62,7 +62,7 @@ pub(super) fn show(overview: &ClusterOverview) -> Markup {
     }
 }
 
-fn rack_row(rack: &str, servers: &[&ChunkserverOverview], is_labelled: bool) -> Markup {
+fn rack_row(rack: &str, servers: &[&ChunkserverOverview], is_labelled: bool) -> Html {
     let silent = servers.iter().filter(|server| !server.alive).count();
     html! {
         div.rack {
@@ -75,7 +75,7 @@ fn rack_row(rack: &str, servers: &[&ChunkserverOverview], is_labelled: bool) -> 
     }
 }
 
-fn square(server: &ChunkserverOverview, is_labelled: bool) -> Markup {
+fn square(server: &ChunkserverOverview, is_labelled: bool) -> Html {
     let full = percent(used_bytes(server), server.total_bytes);
     let state = server_state(server);
     let mark = icon_of(server);

@@ -2,7 +2,7 @@
 
 use gfs_proto::overview::{ChunkserverOverview, ClusterOverview, Color, MasterOverview};
 use gfs_proto::text::{count_of, show_bytes, show_count};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{health_checks, overview::describe, volumes};
 use crate::address::{Fields, Link};
@@ -48,7 +48,7 @@ pub(super) fn icon_of(server: &ChunkserverOverview) -> Option<Icon> {
     }
 }
 
-fn state_mark(server: &ChunkserverOverview) -> Markup {
+fn state_mark(server: &ChunkserverOverview) -> Html {
     match icon_of(server).filter(|_| server.color() == Color::Green) {
         Some(icon) => html! { span.state.accent { (icon) (server_state(server)) } },
         None => parts::state(server.color(), &server_state(server)),
@@ -59,7 +59,7 @@ fn needs_attention(server: &ChunkserverOverview) -> bool {
     server.color() != Color::Green || server.draining || server.maintenance_ms.is_some()
 }
 
-pub(super) fn show(overview: &ClusterOverview, viewer: &Viewer, query: &Fields) -> Markup {
+pub(super) fn show(overview: &ClusterOverview, viewer: &Viewer, query: &Fields) -> Html {
     let here = Link::to("servers").with("find", query.text("find")).with("only", query.text("only"));
     let page = here.clone().with("skip", query.text("skip"));
     let chosen = overview.chunkservers.iter().find(|server| Some(server.id) == query.parsed("server"));
@@ -77,7 +77,7 @@ pub(super) fn show(overview: &ClusterOverview, viewer: &Viewer, query: &Fields) 
     }
 }
 
-fn masters(overview: &ClusterOverview) -> Markup {
+fn masters(overview: &ClusterOverview) -> Html {
     let volumes = volumes::listed(overview);
     let of_volumes =
         volumes.iter().flat_map(|volume| volume.masters.iter().map(move |master| (Some(volume), master)));
@@ -102,7 +102,7 @@ fn masters(overview: &ClusterOverview) -> Markup {
     }
 }
 
-fn chunkservers(overview: &ClusterOverview, query: &Fields, here: &Link) -> Markup {
+fn chunkservers(overview: &ClusterOverview, query: &Fields, here: &Link) -> Html {
     let (text, is_narrowed) = (query.text("find").trim(), query.has("only"));
     let matches = |server: &&ChunkserverOverview| {
         (format!("s{}", server.id) == text || server.address.contains(text) || server.rack.contains(text))
@@ -133,7 +133,7 @@ fn chunkservers(overview: &ClusterOverview, query: &Fields, here: &Link) -> Mark
     }
 }
 
-fn row(server: &ChunkserverOverview, query: &Fields, page: &Link) -> Markup {
+fn row(server: &ChunkserverOverview, query: &Fields, page: &Link) -> Html {
     html! {
         tr.chosen[query.parsed("server") == Some(server.id)] {
             td { a.row href=(page.clone().with("server", server.id)) data-stay { strong { "s" (server.id) } } }
@@ -147,7 +147,7 @@ fn row(server: &ChunkserverOverview, query: &Fields, page: &Link) -> Markup {
     }
 }
 
-fn panel(server: &ChunkserverOverview, overview: &ClusterOverview, viewer: &Viewer, close: &Link) -> Markup {
+fn panel(server: &ChunkserverOverview, overview: &ClusterOverview, viewer: &Viewer, close: &Link) -> Html {
     let own_name = format!("s{}", server.id);
     let ask = |action| Link::ask(action).with("server", server.id);
     html! {
@@ -183,7 +183,7 @@ fn panel(server: &ChunkserverOverview, overview: &ClusterOverview, viewer: &View
     }
 }
 
-fn drain(server: &ChunkserverOverview) -> Markup {
+fn drain(server: &ChunkserverOverview) -> Html {
     html! {
         div.progress {
             @match server.chunks_left {

@@ -2,19 +2,19 @@
 
 use gfs_proto::overview::{ClusterOverview, Color};
 use gfs_proto::text::{show_bytes, show_count};
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 
 use crate::look::parts::{self, fact};
 use crate::look::values::{bytes_a_second, count_a_second};
 
 const UNKNOWN: &str = "unknown";
 
-pub(super) fn show(overview: &ClusterOverview) -> Markup {
+pub(super) fn show(overview: &ClusterOverview) -> Html {
     html! { section #tiles aria-label="Numbers" { (space(overview)) (files(overview)) (throughput(overview)) (spare(overview)) } }
 }
 
 /// `value` is a number, and the words after it.
-fn tile(title: &str, value: Option<String>, picture: impl Render, facts: Markup) -> Markup {
+fn tile(title: &str, value: Option<String>, picture: impl ToHtml, facts: Html) -> Html {
     let words = value.as_deref().map(|value| value.split_once(' ').unwrap_or((value, "")));
     html! {
         div.card.tile {
@@ -26,11 +26,11 @@ fn tile(title: &str, value: Option<String>, picture: impl Render, facts: Markup)
     }
 }
 
-fn keyed_fact(class: &str, label: &str, value: impl Render) -> Markup {
+fn keyed_fact(class: &str, label: &str, value: impl ToHtml) -> Html {
     html! { div { dt { span.swatch.(class) {} (label) } dd { (value) } } }
 }
 
-fn space(overview: &ClusterOverview) -> Markup {
+fn space(overview: &ClusterOverview) -> Html {
     // The leader knows the length of the trash, but not the replicas of each file in it.
     let trash = overview
         .trash_bytes
@@ -61,7 +61,7 @@ fn usable_bytes(mut free: Vec<u64>, replicas: usize) -> u64 {
     (0..replicas).map(without_largest).min().unwrap_or(0)
 }
 
-fn files(overview: &ClusterOverview) -> Markup {
+fn files(overview: &ClusterOverview) -> Html {
     let (unreadable, few) = (overview.chunks_unreadable, overview.chunks_below_goal);
     let counted = unreadable.zip(few).map(|(unreadable, few)| (unreadable, few.saturating_sub(unreadable)));
     let bar = match counted {
@@ -86,7 +86,7 @@ fn files(overview: &ClusterOverview) -> Markup {
     tile("Files", Some(show_count(overview.files)), bar, facts)
 }
 
-fn throughput(overview: &ClusterOverview) -> Markup {
+fn throughput(overview: &ClusterOverview) -> Html {
     let Some(now) = &overview.traffic else { return tile("Throughput", None, parts::bar(&[], 0), html! {}) };
     let [read, written] = [now.read_bytes, now.written_bytes].map(crate::look::values::whole);
     let facts = html! {
@@ -97,7 +97,7 @@ fn throughput(overview: &ClusterOverview) -> Markup {
     tile("Throughput", Some(bytes_a_second(now.read_bytes + now.written_bytes)), bar, facts)
 }
 
-fn spare(overview: &ClusterOverview) -> Markup {
+fn spare(overview: &ClusterOverview) -> Html {
     let show = |spare: Option<u32>| match spare {
         None => parts::state(Color::Grey, UNKNOWN),
         Some(0) => parts::state(Color::Yellow, "none"),

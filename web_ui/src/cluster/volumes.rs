@@ -3,7 +3,7 @@
 use gfs_proto::overview::{ClusterOverview, Light, MasterOverview};
 use gfs_proto::pb::VolumeOverview;
 use gfs_proto::text::{escape_controls, show_count};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::servers::master_state;
 use crate::look::parts;
@@ -20,7 +20,7 @@ pub(super) fn listed(overview: &ClusterOverview) -> &[VolumeOverview] {
     if own_volume(overview).is_some() { &[] } else { &overview.volumes }
 }
 
-pub(super) fn own_note(overview: &ClusterOverview) -> Markup {
+pub(super) fn own_note(overview: &ClusterOverview) -> Html {
     html! {
         @if let Some(volume) = own_volume(overview) {
             p #own-volume .note.accent { span {
@@ -31,7 +31,7 @@ pub(super) fn own_note(overview: &ClusterOverview) -> Markup {
     }
 }
 
-pub(super) fn show(overview: &ClusterOverview) -> Markup {
+pub(super) fn show(overview: &ClusterOverview) -> Html {
     let mut volumes: Vec<&VolumeOverview> = listed(overview).iter().collect();
     volumes.sort_by_key(|volume| std::cmp::Reverse(volume.color()));
     html! {
@@ -50,9 +50,9 @@ pub(super) fn show(overview: &ClusterOverview) -> Markup {
     }
 }
 
-fn row(volume: &VolumeOverview, overview: &ClusterOverview) -> Markup {
+fn row(volume: &VolumeOverview, overview: &ClusterOverview) -> Html {
     // A volume that has not answered this leader has no figures, and zeros would be lies.
-    let known = |value: Markup| html! { @if volume.masters.is_empty() { "\u{2013}" } @else { (value) } };
+    let known = |value: Html| html! { @if volume.masters.is_empty() { "\u{2013}" } @else { (value) } };
     let backup =
         volume.backup_at_ms.map_or_else(|| html! { "none known" }, |at| moment(at, overview.measured_at_ms));
     html! {
@@ -79,7 +79,7 @@ fn state(volume: &VolumeOverview, overview: &ClusterOverview) -> String {
     }
 }
 
-fn member(master: &MasterOverview, volume: &VolumeOverview) -> Markup {
+fn member(master: &MasterOverview, volume: &VolumeOverview) -> Html {
     let leads = master.address == volume.leader;
     let title = format!("{} at {}: {}", master.role, master.address, master_state(master));
     html! {

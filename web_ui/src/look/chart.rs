@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use gfs_proto::overview::{TrafficCurve, TrafficPoint};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::look::values::rough;
 
@@ -68,7 +68,7 @@ impl Chart {
         unit * tops.into_iter().find(|top| top * unit >= highest).unwrap_or(self.unit_step)
     }
 
-    pub(crate) fn draw(&self, curve: &TrafficCurve) -> Markup {
+    pub(crate) fn draw(&self, curve: &TrafficCurve) -> Html {
         let samples = self.samples(curve);
         let top = self.top_for(samples.iter().flat_map(|sample| sample.values).fold(0.0, f64::max));
         let y = |value: f64| 100.0 - 100.0 * value / top;

@@ -1,7 +1,7 @@
 //! Icons: lines on a square of 24 units.
 
 use gfs_proto::overview::Color;
-use maud::{Markup, Render, html};
+use maud::{ToHtml, html};
 
 /// The SVG path of an icon.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,8 +53,8 @@ impl Icon {
     }
 }
 
-impl Render for Icon {
-    fn render(&self) -> Markup {
-        html! { svg.icon viewBox="0 0 24 24" aria-hidden="true" { path d=(self.0) {} } }
+impl ToHtml for Icon {
+    fn append_html_to(&self, output: &mut maud::Output) {
+        output.push(html! { svg.icon viewBox="0 0 24 24" aria-hidden="true" { path d=(self.0) {} } });
     }
 }

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use gfs_client::fs::AccessMode;
 use gfs_proto::overview::{ClusterOverview, Color};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use crate::look::icons::Icon;
 use crate::look::parts;
@@ -42,7 +42,7 @@ pub(crate) struct Frame<'a> {
 }
 
 impl Frame<'_> {
-    pub(crate) fn around(&self, content: Markup) -> Markup {
+    pub(crate) fn around(&self, content: Html) -> Html {
         let body = html! {
             div #app {
                 (self.sidebar())
@@ -62,7 +62,7 @@ impl Frame<'_> {
         (count > 0).then(|| (count, overview.color()))
     }
 
-    fn sidebar(&self) -> Markup {
+    fn sidebar(&self) -> Html {
         let cluster: String =
             self.overview.iter().flat_map(|overview| overview.cluster.chars().take(8)).collect();
         html! {
@@ -86,7 +86,7 @@ impl Frame<'_> {
         }
     }
 
-    fn who(&self) -> Markup {
+    fn who(&self) -> Html {
         let (icon, title, text) = match self.viewer {
             Viewer::Visitor => {
                 (Icon::OVERVIEW, html! { "Read-only" }, html! { code { "gfs ui" } " also manages" })
@@ -122,14 +122,14 @@ fn state_of(mode: AccessMode) -> &'static str {
 }
 
 /// A page with one message, and without a sidebar.
-pub(crate) fn bare(content: Markup) -> Markup {
+pub(crate) fn bare(content: Html) -> Html {
     document(
         "gfs",
         html! { main.bare { h1.brand { img src="icon.svg" alt="" width="28" height="28"; strong { "gfs" } } div.card { (content) } } },
     )
 }
 
-fn document(title: &str, body: Markup) -> Markup {
+fn document(title: &str, body: Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {

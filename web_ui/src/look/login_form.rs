@@ -1,7 +1,7 @@
 //! The login form.
 
 use gfs_proto::overview::Color;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{layout, parts};
 
@@ -19,7 +19,7 @@ const UNKNOWN_LOGIN: &str = "You are not logged in: your session has ended, or t
                              several web UIs answer at this address, and an administrator must stop all but one.";
 
 impl LoginForm<'_> {
-    pub(crate) fn document(&self) -> Markup {
+    pub(crate) fn document(&self) -> Html {
         layout::bare(html! {
             div #login .dialog {
                 h2 { "Log in" }

@@ -5,11 +5,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use gfs_client::fs::{EntryId, ListedLock};
 use gfs_proto::text::{escape_controls, show_bytes, show_count, show_rough_duration};
 use gfs_proto::time::to_millis;
-use maud::{Markup, html};
+use maud::{Html, html};
 use time::UtcDateTime;
 
 /// Text that somebody else has chosen. It can't change the direction of the text around it.
-pub(crate) fn name(text: &str) -> Markup {
+pub(crate) fn name(text: &str) -> Html {
     html! { bdi { (escape_controls(text)) } }
 }
 
@@ -23,7 +23,7 @@ pub(crate) fn locked_path(lock: &ListedLock) -> String {
 }
 
 /// A sentence with names in it. Words between backticks are commands.
-pub(crate) fn sentence(text: &str) -> Markup {
+pub(crate) fn sentence(text: &str) -> Html {
     let text = escape_controls(text);
     let has_commands = text.contains("`gfs ") && text.matches('`').count().is_multiple_of(2);
     let parts: Vec<&str> = if has_commands { text.split('`').collect() } else { vec![&text] };
@@ -66,7 +66,7 @@ fn date(ms: u64) -> String {
 }
 
 /// A moment as seen from `now_ms`: `5 min ago`, `in 3 days`.
-pub(crate) fn moment(at_ms: u64, now_ms: u64) -> Markup {
+pub(crate) fn moment(at_ms: u64, now_ms: u64) -> Html {
     let text = match at_ms.abs_diff(now_ms) {
         0..5000 => "just now".to_owned(),
         // Nearly three days are "3 days".

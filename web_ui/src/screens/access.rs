@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use gfs_client::fs::{User, UserKind};
 use gfs_proto::text::count_of;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address::{Fields, Link};
 use crate::context::Context;
@@ -17,7 +17,7 @@ use crate::viewer::is_internal;
 /// The keys that are searched for those of expired users. The screen reads them at each refresh.
 const SEARCHED_KEYS_MAX: usize = 10_000;
 
-pub(super) async fn keys(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
+pub(super) async fn keys(context: &Context<'_>, query: &Fields) -> Result<Html, Failure> {
     let skipped = parts::skipped_rows(query);
     let keys = context.shell.keys(skipped, ROWS_MAX + 1).await?;
     let create = parts::main_button(Icon::PLUS, "New key", &Link::ask("create-key"));
@@ -37,7 +37,7 @@ pub(super) async fn keys(context: &Context<'_>, query: &Fields) -> Result<Markup
     })
 }
 
-fn key_row(key: &ListedKey, now_ms: u64) -> Markup {
+fn key_row(key: &ListedKey, now_ms: u64) -> Html {
     let ask = |action| Link::ask(action).with("key-id", &key.id);
     let rights = html! {
         @if key.has_policy { div.right { span.tag.accent { "policy" } " " code { "gfs key list" } " shows it" } }
@@ -61,7 +61,7 @@ fn key_row(key: &ListedKey, now_ms: u64) -> Markup {
     }
 }
 
-pub(super) async fn users(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
+pub(super) async fn users(context: &Context<'_>, query: &Fields) -> Result<Html, Failure> {
     const TEXT: &str = "People, programs and machines that have a token.";
     if context.viewer.is_in_open_cluster() {
         let text =
@@ -99,7 +99,7 @@ fn has_expired(date: Option<SystemTime>, now_ms: u64) -> bool {
 }
 
 /// Says whether a user's token is refused, and whether S3 still accepts keys of that user.
-fn state_tag(user: &User, keys: &[ListedKey], now_ms: u64) -> Markup {
+fn state_tag(user: &User, keys: &[ListedKey], now_ms: u64) -> Html {
     let outlives_user = |key: &&ListedKey| {
         key.user.as_ref() == Some(&user.name) && !key.ends_with_user && !has_expired(key.expires, now_ms)
     };
@@ -111,7 +111,7 @@ fn state_tag(user: &User, keys: &[ListedKey], now_ms: u64) -> Markup {
     }
 }
 
-fn user_row(context: &Context<'_>, user: &User, keys: &[ListedKey]) -> Markup {
+fn user_row(context: &Context<'_>, user: &User, keys: &[ListedKey]) -> Html {
     let is_viewer = context.viewer.name() == Some(&user.name);
     let button = |icon, label, action| {
         parts::row_button(icon, label, &user.name, &Link::ask(action).with("user", &user.name))

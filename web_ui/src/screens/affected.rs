@@ -8,7 +8,7 @@ use gfs_client::fs::EntryId;
 use gfs_client::{ChunkHealth, SurveyCursor, SurveyedChunk};
 use gfs_proto::overview::Color;
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count};
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::time::Instant;
 
 use super::buckets::quota;
@@ -34,7 +34,7 @@ fn fault_of(surveyed: &SurveyedChunk) -> (Color, &'static str) {
     }
 }
 
-pub(super) async fn files(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
+pub(super) async fn files(context: &Context<'_>, query: &Fields) -> Result<Html, Failure> {
     let mut next =
         query.parsed("file").zip(query.parsed("index")).map(|(file, index)| SurveyCursor { file, index });
     let (started, mut checked, mut is_counted) = (Instant::now(), 0, true);
@@ -77,7 +77,7 @@ pub(super) async fn files(context: &Context<'_>, query: &Fields) -> Result<Marku
     })
 }
 
-pub(super) async fn quotas(context: &Context<'_>) -> Result<Markup, Failure> {
+pub(super) async fn quotas(context: &Context<'_>) -> Result<Html, Failure> {
     let paths = context.fs.admin().full_quotas().await?;
     let usages = join_all(paths.iter().take(ROWS_MAX).map(|path| context.fs.own_usage(path))).await;
     Ok(html! {

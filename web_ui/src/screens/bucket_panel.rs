@@ -3,7 +3,7 @@
 use gfs_client::fs::{Attributes, ObjectLock, Usage, Versioning};
 use gfs_proto::overview::Color;
 use gfs_proto::text::{count_of, show_bytes};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::share_links;
 use crate::address::Link;
@@ -17,7 +17,7 @@ use crate::shell::{BucketSettings, Failure, LifecycleRun};
 pub(super) type Known = Option<Result<BucketSettings, Failure>>;
 
 /// The tags beside the name of a bucket.
-pub(super) fn marks(usage: Option<&Usage>, settings: &Known) -> Markup {
+pub(super) fn marks(usage: Option<&Usage>, settings: &Known) -> Html {
     let has_problem = |settings: &BucketSettings| settings.runs.iter().any(|run| run.problem.is_some());
     html! {
         @match settings {
@@ -35,7 +35,7 @@ pub(super) fn marks(usage: Option<&Usage>, settings: &Known) -> Markup {
 }
 
 /// The tag that says which other users get into a bucket. A private bucket has none.
-pub(super) fn readers_mark(bucket: &Attributes) -> Markup {
+pub(super) fn readers_mark(bucket: &Attributes) -> Html {
     html! {
         @if let Some(rights) = rights_in(bucket.mode) { span.tag.beside.yellow { "all users " (rights) } }
         @else if let (Some(rights), Some(group @ 1..)) = (rights_in(bucket.mode >> 3), bucket.group) { span.tag.beside { "group " (group) " " (rights) } }
@@ -59,7 +59,7 @@ pub(super) async fn show(
     usage: Option<&Usage>,
     settings: &Known,
     close: &Link,
-) -> Markup {
+) -> Html {
     let known = settings.as_ref().and_then(|settings| settings.as_ref().ok());
     let about = |link: Link| link.with("path", path).with("id", bucket.id.raw());
     html! {
@@ -104,7 +104,7 @@ fn lock_text(lock: ObjectLock) -> String {
     )
 }
 
-fn lifecycle(context: &Context<'_>, settings: &BucketSettings, usage: Option<&Usage>) -> Markup {
+fn lifecycle(context: &Context<'_>, settings: &BucketSettings, usage: Option<&Usage>) -> Html {
     let run = |run: &LifecycleRun| {
         html! {
             (fact(if run.has_ended { "Last run" } else { "Running since" }, html! { (moment(run.began_ms, context.now_ms)) ": " (run.removed) }))

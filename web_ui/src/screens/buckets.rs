@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use gfs_client::fs::{Attributes, Usage};
 use gfs_proto::text::{escape_controls, show_bytes, show_count};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::bucket_panel::{self, Known};
 use super::files::{Listing, volume_mark};
@@ -14,7 +14,7 @@ use crate::look::parts;
 use crate::look::values::{exact_time, name};
 use crate::shell::Failure;
 
-pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
+pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Html, Failure> {
     let is_bucket = |entry: &Attributes| entry.is_directory() && context.shell.is_bucket_name(&entry.name);
     let listing = Listing::fetch(context, context.buckets, query, is_bucket).await?;
     let settings = join_all(listing.rows.iter().map(|(bucket, _)| async {
@@ -50,7 +50,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
 }
 
 /// Shows the setting `private` of the buckets' directory. A cluster that is being upgraded has none.
-async fn private_switch(context: &Context<'_>) -> Markup {
+async fn private_switch(context: &Context<'_>) -> Html {
     let Ok(is_on) = context.fs.is_private(context.buckets).await else { return html! {} };
     let (text, label) = match is_on {
         true => ("New buckets are private.", "Turn off"),
@@ -68,7 +68,7 @@ fn row(
     settings: &Known,
     chosen: &str,
     page: &Link,
-) -> Markup {
+) -> Html {
     let path = join_path(context.buckets, &bucket.name);
     let ask = |action| Link::ask(action).with("path", &path).with("id", bucket.id.raw());
     let known = |value: Option<String>| value.unwrap_or_else(|| "\u{2013}".to_owned());
@@ -95,7 +95,7 @@ fn row(
 }
 
 /// The limits of a directory, and how much of them is used. What was deleted counts while it is in the trash.
-pub(super) fn quota(usage: &Usage) -> Markup {
+pub(super) fn quota(usage: &Usage) -> Html {
     html! {
         @if let Some(max) = usage.bytes_max { div.meter { (parts::gauge(usage.bytes.saturating_add(usage.trash_bytes), max)) (show_bytes(max)) } }
         @if let Some(max) = usage.entries_max {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use gfs_client::fs::{Attributes, Versioning};
 use gfs_proto::overview::Color;
 use gfs_proto::text::{escape_controls, show_bytes, show_count};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{share_links, versions};
 use crate::address::{Link, join_path};
@@ -42,7 +42,7 @@ pub(super) fn icon_of(entry: &Attributes) -> Icon {
 }
 
 /// The panel of the entry `chosen` in a directory. Empty if none is chosen, or if it has gone without a version.
-pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, close: &Link) -> Markup {
+pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, close: &Link) -> Html {
     let path = join_path(directory, chosen);
     if chosen.is_empty() || chosen.contains('/') || checked_path(&path).is_err() {
         return html! {};
@@ -102,7 +102,7 @@ pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, c
 }
 
 /// How many chunks of a file are coded, and why the first of the others waits. Of a long file, only the first page counts.
-async fn coding_facts(context: &Context<'_>, file: &Attributes) -> Markup {
+async fn coding_facts(context: &Context<'_>, file: &Attributes) -> Html {
     let Ok(page) = context.fs.admin().explain(file.id, 0).await else { return html! {} };
     let coded: Vec<_> = page.chunks.iter().filter(|chunk| !chunk.code.is_empty()).collect();
     let saved: u64 =
@@ -118,7 +118,7 @@ async fn coding_facts(context: &Context<'_>, file: &Attributes) -> Markup {
     }
 }
 
-async fn preview(context: &Context<'_>, entry: &Attributes, image: &Link) -> Markup {
+async fn preview(context: &Context<'_>, entry: &Attributes, image: &Link) -> Html {
     let read = async { context.fs.open(entry.id).await?.read_at(0, TEXT_BYTES_MAX).await };
     let start = match tokio::time::timeout(PREVIEW_TIMEOUT, read).await {
         Ok(Ok(start)) => start,

@@ -5,7 +5,7 @@ use futures::{StreamExt, TryStreamExt};
 use gfs_client::fs::{Attributes, Usage, Versioning};
 use gfs_proto::overview::Color;
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::entry_panel::{self, icon_of};
 use super::sorting::{Column, Order, SORTED_MAX};
@@ -61,7 +61,7 @@ impl Listing {
         Ok(Self { rows: join_all(with_totals).await, has_more, is_cut })
     }
 
-    pub(super) fn pager(&self, first: &Link, query: &Fields) -> Markup {
+    pub(super) fn pager(&self, first: &Link, query: &Fields) -> Html {
         if Order::of(query) != Order::BY_NAME {
             return parts::counted_pager(
                 first,
@@ -78,7 +78,7 @@ impl Listing {
     }
 }
 
-pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
+pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Html, Failure> {
     let typed = checked_path(query.find("path").unwrap_or(context.viewer.home()))?;
     context.shell.check_reach(typed).await?;
     let top = context.fs.attributes(typed).await?;
@@ -153,7 +153,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
 }
 
 /// The tag beside the name of a volume's top directory.
-pub(super) fn volume_mark(entry: &Attributes) -> Markup {
+pub(super) fn volume_mark(entry: &Attributes) -> Html {
     html! {
         @if entry.is_stub { span.tag.beside.yellow { "volume does not answer" } }
         @else if entry.is_volume_top() { span.tag.beside.accent title="It has masters of its own" { "volume" } }
@@ -166,7 +166,7 @@ fn totals(usage: &Usage) -> String {
     format!("{} \u{b7} {}{quota}{versions}", count_of(usage.files, "file"), show_bytes(usage.bytes))
 }
 
-fn breadcrumb(path: &str) -> Markup {
+fn breadcrumb(path: &str) -> Html {
     let ends = path.match_indices('/').skip(1).map(|(end, _)| end);
     html! {
         span.breadcrumb {
@@ -186,7 +186,7 @@ fn row(
     usage: Option<&Usage>,
     chosen: &str,
     page: &Link,
-) -> Markup {
+) -> Html {
     let path = join_path(directory, &entry.name);
     let about = |link: Link| link.with("path", &path).with("id", entry.id.raw());
     let details = page.clone().with("file", &entry.name);

@@ -5,7 +5,7 @@ use gfs_proto::id::ClientId;
 use gfs_proto::locks::SILENCE_SHOWN_MS;
 use gfs_proto::overview::Color;
 use gfs_proto::text::escape_controls;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address::{Fields, Link};
 use crate::context::{Context, is_reserved};
@@ -14,7 +14,7 @@ use crate::look::parts::{self, ROWS_MAX};
 use crate::look::values::{locked_path, name, rough};
 use crate::shell::Failure;
 
-pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
+pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Html, Failure> {
     let list = context.fs.locks(None).await?;
     let (wanted, skipped) = (query.text("find"), parts::skipped_rows(query));
     let is_shown = |lock: &&ListedLock| {
@@ -47,7 +47,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
     })
 }
 
-fn row(context: &Context<'_>, lock: &ListedLock) -> Markup {
+fn row(context: &Context<'_>, lock: &ListedLock) -> Html {
     let (path, session) = (locked_path(lock), ClientId::from_raw(lock.session).to_string());
     let client =
         if lock.user.is_empty() { lock.name.clone() } else { format!("{} ({})", lock.name, lock.user) };
@@ -68,7 +68,7 @@ fn row(context: &Context<'_>, lock: &ListedLock) -> Markup {
     }
 }
 
-fn state(lock: &ListedLock) -> Markup {
+fn state(lock: &ListedLock) -> Html {
     if lock.is_waiting {
         html! { span.state.(Color::Grey.name()) { (Icon::PAUSE) "waiting" } }
     } else if lock.is_ended {

@@ -17,7 +17,7 @@ mod versions;
 
 use std::path::Path;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address::{Fields, Link};
 use crate::context::Context;
@@ -51,7 +51,7 @@ pub(crate) async fn show(
     screen: Screen,
     path: &str,
     query: &Fields,
-) -> Result<Markup, Failure> {
+) -> Result<Html, Failure> {
     match screen {
         _ if !context.viewer.has(screen) || (screen == Screen::Overview && !context.viewer.is_admin()) => {
             Err(Failure::new("Your token does not allow this screen. `gfs whoami` shows who you are."))
@@ -77,7 +77,7 @@ pub(crate) async fn show(
     }
 }
 
-pub(crate) fn failed(screen: Screen, failure: &Failure) -> Markup {
+pub(crate) fn failed(screen: Screen, failure: &Failure) -> Html {
     let back = html! { a.button href=(Link::to(screen.path())) { "Back to " (screen.title()) } };
     html! {
         (parts::heading(screen.title(), "", ""))

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gfs_client::fs::ShareLink;
 use gfs_proto::overview::Color;
 use gfs_proto::text::{count_of, escape_controls};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address::{Fields, Link, join_path};
 use crate::context::Context;
@@ -17,7 +17,7 @@ use crate::shell::Failure;
 /// The links that a side panel lists. The screen has the others.
 const PANEL_LINKS_MAX: usize = 5;
 
-pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
+pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Html, Failure> {
     let (wanted, skipped) = (query.text("find").trim(), parts::skipped_rows(query));
     let mut links = links_in_reach(context).await?;
     let has_links = !links.is_empty();
@@ -79,16 +79,16 @@ fn maker(link: &ShareLink) -> &str {
     link.key.as_ref().unwrap_or(&link.user)
 }
 
-fn revoke_button(link: &ShareLink) -> Markup {
+fn revoke_button(link: &ShareLink) -> Html {
     let dialog = Link::ask("revoke-link").with("link", &link.id).with("file", &link.path);
     parts::row_button(Icon::CROSS, "Revoke", &link.id, &dialog)
 }
 
-fn pause(link: &ShareLink) -> Markup {
+fn pause(link: &ShareLink) -> Html {
     html! { @if let Some(reason) = &link.paused { p.reason { (parts::state(Color::Yellow, "paused")) " " (name(reason)) } } }
 }
 
-fn row(link: &ShareLink, now_ms: u64) -> Markup {
+fn row(link: &ShareLink, now_ms: u64) -> Html {
     html! {
         tr {
             td.grow.cut title=(escape_controls(&link.path)) {
@@ -106,7 +106,7 @@ fn row(link: &ShareLink, now_ms: u64) -> Markup {
 }
 
 /// The part of a side panel with the links to a file, or to the files below a directory.
-pub(super) async fn of_entry(context: &Context<'_>, path: &str) -> Markup {
+pub(super) async fn of_entry(context: &Context<'_>, path: &str) -> Html {
     let links = context.viewer.known_links(context.fs, path).await;
     html! {
         @if !links.is_empty() {

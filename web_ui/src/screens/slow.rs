@@ -1,6 +1,6 @@
 //! Slow and failed requests, and where the time of one went.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address::{Fields, Link};
 use crate::context::Context;
@@ -10,7 +10,7 @@ use crate::look::values::name;
 use crate::shell::{Failure, quote};
 
 /// These screens don't refresh by themselves, because the leader asks every server for them.
-pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
+pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Html, Failure> {
     if let Some(trace_id) = query.find("trace") {
         let report = context.shell.explain_trace(trace_id).await?;
         return Ok(html! {

@@ -1,7 +1,7 @@
 //! The order of a directory's rows. The masters list by name, so the web UI sorts for every other order.
 
 use gfs_client::fs::Attributes;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address::{Fields, Link};
 use crate::look::icons::Icon;
@@ -61,7 +61,7 @@ impl Order {
     }
 
     /// The head of a column. A click sorts by it, and a second one reverses the order.
-    pub(super) fn heading(self, column: Column, class: &str, screen: &Link) -> Markup {
+    pub(super) fn heading(self, column: Column, class: &str, screen: &Link) -> Html {
         let is_chosen = column == self.column;
         let will_descend = if is_chosen { !self.is_descending } else { column != Column::Name };
         let link =

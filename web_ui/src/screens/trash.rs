@@ -4,7 +4,7 @@ use futures::future::ready;
 use futures::{StreamExt, TryStreamExt};
 use gfs_client::fs::Trashed;
 use gfs_proto::text::escape_controls;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address::{Fields, Link};
 use crate::context::{Context, checked_path, is_reserved};
@@ -13,7 +13,7 @@ use crate::look::parts::{self, ROWS_MAX};
 use crate::look::values::{moment, name};
 use crate::shell::Failure;
 
-pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
+pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Html, Failure> {
     let below = format!("/{}", query.text("find").trim_matches('/'));
     let skipped = parts::skipped_rows(query);
     let mut rows: Vec<Trashed> = Vec::new();
@@ -54,7 +54,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
     })
 }
 
-fn row(trashed: &Trashed, now_ms: u64) -> Markup {
+fn row(trashed: &Trashed, now_ms: u64) -> Html {
     let ask = |action| Link::ask(action).with("path", &trashed.path).with("id", trashed.entry.id.raw());
     html! {
         tr {

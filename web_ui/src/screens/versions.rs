@@ -4,7 +4,7 @@ use futures::{StreamExt, TryStreamExt};
 use gfs_client::fs::{Attributes, FileVersion, VersionId};
 use gfs_proto::overview::Color;
 use gfs_proto::text::{escape_controls, show_bytes};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address::{Link, directory_of, last_name};
 use crate::context::Context;
@@ -25,7 +25,7 @@ pub(super) async fn older_ones(context: &Context<'_>, path: &str) -> Result<Vec<
 }
 
 /// What keeps a file from being removed.
-pub(super) fn lock_facts(context: &Context<'_>, file: &Attributes) -> Markup {
+pub(super) fn lock_facts(context: &Context<'_>, file: &Attributes) -> Html {
     html! {
         @if let Some(retention) = file.retention {
             (fact("Retention", html! { (retention.mode.to_string()) @if ms_of(retention.until) > context.now_ms { ", ends " } @else { ", ended " } (moment(ms_of(retention.until), context.now_ms)) }))
@@ -34,11 +34,7 @@ pub(super) fn lock_facts(context: &Context<'_>, file: &Attributes) -> Markup {
     }
 }
 
-pub(super) fn list(
-    context: &Context<'_>,
-    path: &str,
-    versions: &Result<Vec<FileVersion>, Failure>,
-) -> Markup {
+pub(super) fn list(context: &Context<'_>, path: &str, versions: &Result<Vec<FileVersion>, Failure>) -> Html {
     html! {
         @match versions {
             Err(failure) => (parts::note(Color::Grey, &format!("No older versions can be shown: {failure}"))),
@@ -52,7 +48,7 @@ pub(super) fn list(
     }
 }
 
-fn item(context: &Context<'_>, path: &str, version: &FileVersion) -> Markup {
+fn item(context: &Context<'_>, path: &str, version: &FileVersion) -> Html {
     // Not `null`: that may soon be another file.
     let id = version.file.as_ref().map_or(version.id, |file| VersionId::File(file.id)).to_string();
     let about = |link: Link| link.with("path", path).with("version", &id);
@@ -78,7 +74,7 @@ fn item(context: &Context<'_>, path: &str, version: &FileVersion) -> Markup {
 }
 
 /// The files directly in a directory whose latest version is a delete marker. `screen` is the address of the directory.
-pub(super) async fn deleted_files(context: &Context<'_>, path: &str, prefix: &str, screen: &Link) -> Markup {
+pub(super) async fn deleted_files(context: &Context<'_>, path: &str, prefix: &str, screen: &Link) -> Html {
     let Ok(page) = context.fs.old_versions(path).prefix(prefix).delimiter("/").page().await else {
         return html! {};
     };

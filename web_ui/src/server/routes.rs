@@ -14,7 +14,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use hyper::{Method, Response, StatusCode};
-use maud::Markup;
+use maud::Html;
 use tokio::time::timeout;
 
 use super::Page;
@@ -73,8 +73,8 @@ impl Viewed for ThroughSdk {
 
 async fn in_time(
     context: &Context<'_>,
-    lookups: BoxFuture<'_, Result<Markup, Failure>>,
-) -> Result<Markup, Failure> {
+    lookups: BoxFuture<'_, Result<Html, Failure>>,
+) -> Result<Html, Failure> {
     if let Ok(answer) = timeout(LOOKUP_TIMEOUT, lookups).await {
         return answer;
     }

@@ -91,7 +91,7 @@ impl Disk {
     /// sixteenth of the remaining space. So checks become more frequent as the disk fills up.
     pub(crate) fn reserve_space(&self, bytes: u64) -> Result<()> {
         let take = |granted: u64| granted.checked_sub(bytes);
-        if self.space_granted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok() {
+        if self.space_granted.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok() {
             return Ok(());
         }
         let left = self.check_free_space_after(bytes)?;

@@ -74,8 +74,8 @@ fn limited_bits(acl: &[u8]) -> u32 {
     const OWNING_GROUP: u8 = 0x04;
     const NAMED_GROUP: u8 = 0x08;
     const MASK: u8 = 0x10;
-    let entries = acl.get(4..).unwrap_or_default().chunks_exact(8);
-    let limited = entries.map(|entry| match entry[0] {
+    let (entries, _) = acl.get(4..).unwrap_or_default().as_chunks::<8>();
+    let limited = entries.iter().map(|entry| match entry[0] {
         NAMED_USER | NAMED_GROUP | MASK => (!u32::from(entry[2]) & 0o7) * 0o11,
         OWNING_GROUP => (!u32::from(entry[2]) & 0o7) * 0o10,
         _ => 0,

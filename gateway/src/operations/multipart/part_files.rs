@@ -188,6 +188,7 @@ impl Gateway {
         Err(no_such_upload())
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn store_part(
         &self,
         upload: &Upload,

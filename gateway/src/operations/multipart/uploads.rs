@@ -245,7 +245,7 @@ impl Gateway {
             encoding_type: is_encoded.then(|| EncodingType::from_static(EncodingType::URL)),
             is_truncated: Some(is_truncated),
             key_marker: input.key_marker.map(|key| name(&key)),
-            upload_id_marker: input.upload_id_marker,
+            upload_id_marker: input.upload_id_marker.as_deref().map(to_xml_safe),
             max_uploads: Some(input.max_uploads.unwrap_or(PAGE_MAX)),
             next_key_marker: next.as_ref().map(|(key, _)| name(key)),
             next_upload_id_marker: next.map(|(_, id)| id),

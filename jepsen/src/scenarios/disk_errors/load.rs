@@ -10,7 +10,7 @@ use gfs_client::fs::{ErrorKind, Gfs};
 use gfs_tests::{Cluster, eventually};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 
 /// Number of files that are stored before the first fault, and never removed.
 const LASTING_FILES: usize = 12;

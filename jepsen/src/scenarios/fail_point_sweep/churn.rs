@@ -17,7 +17,7 @@ const LARGE: usize = 200 << 10;
 
 /// Repeats the operations of [`round`] and [`die`] until the task is aborted.
 pub(super) async fn churn(masters: Vec<String>) {
-    for number in 0_u64.. {
+    for number in 0..u64::MAX {
         let durability = if number % 2 == 0 { Durability::Synced } else { Durability::Replicated };
         // Errors are ignored: the next round uses another name.
         round(&masters, number, durability).await.ok();

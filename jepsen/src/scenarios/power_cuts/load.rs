@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use gfs_client::Error;
 use gfs_client::fs::ErrorKind;
 use gfs_client::record::{self, RecordId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use tokio::task::JoinSet;

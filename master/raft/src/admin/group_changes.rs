@@ -137,9 +137,12 @@ impl Members {
     /// Refuses to remove a member if the group would lose its quorum. Returns false if the member was removed
     /// already. `known` is true if the replicated state has a record of `id`, which removed members keep.
     pub(crate) async fn check_removal(&self, id: MasterId, known: bool) -> Result<bool> {
-        let (group, _) = self.wait_for_member_answers().await?;
+        let (group, metrics) = self.wait_for_member_answers().await?;
         match group.member(id) {
             Some(_) => group.check_removal(id).map(|()| true),
+            None if metrics.committed_membership_config.membership().get_node(&id.raw()).is_some() => Err(
+                Error::unavailable(format!("the removal of {} is not committed yet: try again", id.name())),
+            ),
             // An earlier request removed the member, but its answer was lost.
             None if known => Ok(false),
             None => Err(not_found(id)),

@@ -36,10 +36,3 @@ async fn cancel_at_each_step(call: impl AsyncFn(&Raft) -> bool) {
 async fn cancelled_proposal_does_not_crash_a_failed_master() {
     cancel_at_each_step(async |raft| propose(raft, &mkdir("late")).await.is_ok()).await;
 }
-
-/// If this stops panicking after an upgrade of openraft, delete `cancel_safe`.
-#[tokio::test]
-#[should_panic(expected = "RaftCore should have already quit")]
-async fn openraft_alone_is_not_safe_to_cancel() {
-    cancel_at_each_step(async |raft| raft.trigger().heartbeat().await.is_ok()).await;
-}

@@ -64,7 +64,7 @@ async fn write_for_ever(dir: &Path) {
     // End the line that the test runner has begun.
     writeln!(out).unwrap();
     let mut next = 0;
-    for term in 1.. {
+    for term in 1..u64::MAX {
         log.save_vote(&Vote::new_committed(term, 1)).await.unwrap();
         writeln!(out, "vote {term}").unwrap();
         for _ in 0..3 {

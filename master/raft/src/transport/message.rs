@@ -4,7 +4,7 @@ use std::io;
 
 use gfs_proto::pb;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use prost::Message;
@@ -78,36 +78,35 @@ impl AppendBody {
 pub(crate) struct AppendReply {
     #[prost(uint32, tag = "1")]
     kind: u32,
-    #[prost(message, optional, tag = "2")]
-    matching: Option<LogIdRow>,
+    // No release has sent the tag 2, or the kind 2.
     #[prost(message, optional, tag = "3")]
     vote: Option<VoteRow>,
 }
 const APPEND_SUCCESS: u32 = 1;
-const APPEND_PARTIAL: u32 = 2;
 const APPEND_CONFLICT: u32 = 3;
 const APPEND_HIGHER_VOTE: u32 = 4;
 
-impl From<AppendEntriesResponse<TypeConfig>> for AppendReply {
-    fn from(response: AppendEntriesResponse<TypeConfig>) -> Self {
-        let (kind, matching, vote) = match response {
-            AppendEntriesResponse::Success => (APPEND_SUCCESS, None, None),
-            AppendEntriesResponse::PartialSuccess(id) => (APPEND_PARTIAL, id, None),
-            AppendEntriesResponse::Conflict => (APPEND_CONFLICT, None, None),
-            AppendEntriesResponse::HigherVote(vote) => (APPEND_HIGHER_VOTE, None, Some(vote)),
+impl From<AppendResult<TypeConfig>> for AppendReply {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        let (kind, vote) = match result {
+            Ok(_) => (APPEND_SUCCESS, None),
+            Err(AppendError::Conflict { .. }) => (APPEND_CONFLICT, None),
+            Err(AppendError::HigherVote(vote)) => (APPEND_HIGHER_VOTE, Some(vote)),
         };
-        let matching = matching.as_ref().map(Into::into);
-        let vote = vote.as_ref().map(Into::into);
-        Self { kind, matching, vote }
+        Self { kind, vote: vote.as_ref().map(Into::into) }
     }
 }
 impl AppendReply {
-    pub(crate) fn into_response(self) -> io::Result<AppendEntriesResponse<TypeConfig>> {
+    /// The result of a request whose entries come after `previous`, and end with `last`.
+    pub(crate) fn into_result(
+        self,
+        previous: Option<LogId>,
+        last: Option<LogId>,
+    ) -> io::Result<AppendResult<TypeConfig>> {
         match self.kind {
-            APPEND_SUCCESS => Ok(AppendEntriesResponse::Success),
-            APPEND_PARTIAL => Ok(AppendEntriesResponse::PartialSuccess(self.matching.map(Into::into))),
-            APPEND_CONFLICT => Ok(AppendEntriesResponse::Conflict),
-            APPEND_HIGHER_VOTE => Ok(AppendEntriesResponse::HigherVote(required(self.vote)?.into())),
+            APPEND_SUCCESS => Ok(Ok(last)),
+            APPEND_CONFLICT => Ok(Err(AppendError::Conflict { log_id: required(previous)?, hint: None })),
+            APPEND_HIGHER_VOTE => Ok(Err(AppendError::HigherVote(required(self.vote)?.into()))),
             kind => Err(invalid_data(&format!("a master sent an unknown reply ({kind}) to new log entries"))),
         }
     }
@@ -128,14 +127,16 @@ impl From<&VoteRequest<TypeConfig>> for VoteBody {
         Self {
             vote: Some((&request.vote).into()),
             last: request.last_log_id.as_ref().map(Into::into),
-            transfer: request.leadership_transfer,
+            transfer: request.leadership_transfer_from.is_some(),
         }
     }
 }
 impl VoteBody {
-    pub(crate) fn into_request(self) -> io::Result<VoteRequest<TypeConfig>> {
+    /// A transfer ends the lease of whichever leader the receiver follows, whose vote is `own_vote`. The message doesn't name that
+    /// leader: no lookup relies on a lease, so a late transfer costs only an election.
+    pub(crate) fn into_request(self, own_vote: Vote) -> io::Result<VoteRequest<TypeConfig>> {
         let mut request = VoteRequest::new(required(self.vote)?.into(), self.last.map(Into::into));
-        request.leadership_transfer = self.transfer;
+        request.leadership_transfer_from = self.transfer.then_some(own_vote);
         Ok(request)
     }
 }

@@ -24,7 +24,7 @@ use openraft::alias::SnapshotOf;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, RaftNetworkFactory, RaftNetworkV2};
@@ -32,6 +32,7 @@ use parking_lot::Mutex;
 use pb::peer_client::PeerClient;
 use pb::raft_client::RaftClient;
 use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
 use super::address_book::Addresses;
@@ -99,6 +100,8 @@ pub(crate) struct Network {
     pub source: u64,
     /// What this master reports about itself to the leader.
     pub own: OwnReleaseAndVersionLimit,
+    /// Cancelled when this master stops. openraft waits for the messages under way, and keeps the log open meanwhile.
+    pub stop: CancellationToken,
     /// Current addresses of the members: openraft's clients keep the address they were created with.
     pub addresses: Addresses,
     /// The last entry that each member has acknowledged to this node. Locked for a few instructions only.
@@ -161,6 +164,7 @@ impl Network {
             cluster,
             source,
             own,
+            stop: CancellationToken::new(),
             addresses: Addresses::default(),
             acknowledged: Mutex::default(),
             restart,
@@ -209,7 +213,10 @@ impl Network {
     fn record_acknowledgement(&self, member: u64, term: u64, last: Option<LogId>) {
         let mut members = self.acknowledged.lock();
         let known = members.entry(member).or_default();
-        if known.term != term {
+        if term < known.term {
+            return;
+        }
+        if term > known.term {
             *known = AcknowledgedEntry { term, ..AcknowledgedEntry::default() };
         }
         known.last = known.last.max(last);
@@ -441,7 +448,7 @@ fn explain_if_not_a_master(address: &str, status: tonic::Status) -> tonic::Statu
 /// The answers to a stream of messages, in order.
 type AppendAnswers<'s> = BoxFuture<
     's,
-    Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
+    Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
 >;
 
 type Client = RaftClient<Channel>;
@@ -531,6 +538,9 @@ impl PeerConnection {
             answer = call(client, self.network.wrap_in_envelope(self.target, body)) => {
                 answer.map_err(|status| unreachable_error(self.note_refusal_and_convert(status)))?.into_inner()
             }
+            () = self.network.stop.cancelled() => {
+                return Err(unreachable_error(Error::unavailable("this master is stopping")));
+            }
             () = limit => {
                 // Drop the connection: it may hang forever if packets are lost. The next call opens a new one.
                 self.network.drop_connection(&self.address(), self.purpose);
@@ -552,6 +562,10 @@ impl PeerConnection {
 
     /// Waits until the member has been silent for too long, or this message has taken too long.
     async fn until_silent_or_timed_out(&self) {
+        if self.purpose == ConnectionPurpose::Heartbeat {
+            // The next heartbeat waits for this one.
+            return sleep(SILENCE_MAX).await;
+        }
         let clock = &self.network.environment.clock;
         let begun = clock.moment();
         while clock.moment().since(begun) < APPEND_TIMEOUT {
@@ -584,7 +598,7 @@ impl PeerConnection {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
         option: &RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let is_heartbeat = self.purpose == ConnectionPurpose::Heartbeat;
         if is_heartbeat {
             self.until_heartbeat_may_leave(option.hard_ttl()).await;
@@ -611,31 +625,29 @@ impl PeerConnection {
             self.network.confirmation.lock().note_commit(LogIndex::from_raw(committed.index));
         }
         let acknowledged = self.network.last_acknowledged(self.target, term);
-        // openraft has no timeout for messages with entries, so `until_silent_or_timed_out` provides one.
+        // openraft has no timeout for these messages, so `until_silent_or_timed_out` provides one.
         let body = AppendBody::from(&request).with_ids_safe(self.network.restart.ids_are_safe());
         let call = async |mut client: Client, message| client.append(message).await;
         let reply: AppendReply = self.send_request(self.until_silent_or_timed_out(), &body, call).await?;
         self.network.answered.lock().insert(self.target, self.network.environment.clock.moment());
-        let response = reply.into_response().map_err(malformed_reply_error)?;
+        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        let response = reply.into_result(previous, last).map_err(malformed_reply_error)?;
         match &response {
-            AppendEntriesResponse::Success => {
+            Ok(_) => {
                 if is_heartbeat {
                     self.network.spare.lock().note_answer(self.target, Instant::now());
                 } else if let Some(entry) = request.entries.last() {
                     self.network.spare.lock().note_stored(self.target, entry.log_id, Instant::now());
                 }
-                let last = request.entries.last().map(|entry| entry.log_id).or(previous);
                 self.network.record_acknowledgement(self.target, term, last);
             }
             // The member reports a conflict at an entry that it has acknowledged in this term. No other leader can have
             // replaced that entry, so the member has lost it. Return an error: otherwise openraft would resend without
             // a pause.
-            AppendEntriesResponse::Conflict if previous <= acknowledged => {
+            Err(AppendError::Conflict { .. }) if previous <= acknowledged => {
                 return Err(unreachable_error(self.network.log_and_make_lost_entries_error(self.target)));
             }
-            AppendEntriesResponse::Conflict
-            | AppendEntriesResponse::PartialSuccess(_)
-            | AppendEntriesResponse::HigherVote(_) => {}
+            Err(_) => {}
         }
         Ok(response)
     }
@@ -652,7 +664,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         &mut self,
         mut request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         loop {
             let (count, bytes) = self.message_size.fit(request.entries.iter().map(payload_bytes));
             let entries = request.entries.split_off(count);
@@ -663,7 +675,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             let response =
                 response.inspect_err(|_| self.message_size.note_failure(bytes, began.elapsed()))?;
             self.message_size.note_answer(bytes, began.elapsed());
-            if rest.entries.is_empty() || !matches!(response, AppendEntriesResponse::Success) {
+            if rest.entries.is_empty() || response.is_err() {
                 return Ok(response);
             }
             request = rest;

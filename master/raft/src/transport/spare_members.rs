@@ -14,8 +14,7 @@ use tokio::time::Instant;
 
 use crate::storage::types::LogId;
 
-/// A spare member gets this many heartbeats in each period of the regular ones. The period is also their timeout, and the
-/// delay counts against it.
+/// A spare member gets this many heartbeats in each period of the regular ones.
 const SPARE_HEARTBEATS: u32 = 10;
 /// The pause before the next entries for a spare voter.
 const ENTRIES_PAUSE: Duration = Duration::from_millis(10);

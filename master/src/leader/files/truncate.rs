@@ -139,9 +139,8 @@ impl Truncations {
             fault::try_reach("leader::before_truncate").await?;
             let is_last = step.length == length;
             let command = self.truncation_command(file, step.length, cut.clone(), versions)?;
-            let decided = self
-                .propose_with_copies(reign, Some(request).filter(|_| is_last), command, cut.as_slice())
-                .await;
+            let decided =
+                self.propose_with_copies(reign, is_last.then_some(request), command, cut.as_slice()).await;
             drop(frozen);
             match decided? {
                 (_, Ok(Applied::Truncated { .. })) if !is_last => {}

@@ -20,7 +20,7 @@ pub(super) struct BusyFiles(BTreeSet<(ServerId, u64)>);
 
 impl BusyFiles {
     pub(super) fn add(&mut self, cluster: &Cluster, handle: ChunkHandle, job: &RepairJob) {
-        let source = Some(job.copy.from).filter(|_| !job.copy.to.is_empty());
+        let source = (!job.copy.to.is_empty()).then_some(job.copy.from);
         self.0.extend(source.and_then(|source| Some((source, shared_file(cluster, source, handle)?))));
     }
 

@@ -180,7 +180,7 @@ impl AdminService {
         let is_heard =
             |id: u64| self.time_since_last_answer(id).is_some_and(|silence| silence < MASTER_SILENCE);
         let lag = |id| match lags.iter().find(|(member, _)| *member == id) {
-            Some((_, lag)) => Some(*lag).filter(|_| is_heard(id.raw())),
+            Some((_, lag)) => is_heard(id.raw()).then_some(*lag),
             None => (leads && id == own).then_some(0),
         };
         let status = |member: Member| pb::MasterStatus {

@@ -57,7 +57,7 @@ pub(crate) fn add_old_entries_to_sums(change: &mut Change<'_>, limit: u32) -> Re
         next = EntryId::from_raw(entry.id.raw().saturating_add(1));
     }
     let more = rows.len() == limit;
-    change.put_or_remove_uncounted(Some(UncountedEntries { next, until }).filter(|_| more));
+    change.put_or_remove_uncounted(more.then_some(UncountedEntries { next, until }));
     Ok(Applied::Stepped { more })
 }
 

@@ -110,7 +110,7 @@ pub(super) fn end_file(
     let tail = move_chunks_to_hidden_tail(change, old, kept, kept_for)?;
     let mut new = old.clone();
     new.chunk_count = kept;
-    new.more.length = Some(length).filter(|_| kept > 0);
+    new.more.length = (kept > 0).then_some(length);
     extended_attributes::mark_file_written(change, &mut new)?;
     note::written(change, &mut new)?;
     change.put_entry(&new);

@@ -263,7 +263,7 @@ pub(crate) fn apply_reports(
             // A client reports when it closes or syncs the file.
             apply_report(change, file, &watched, report, is_finished || change.client().is_some())?;
             let watched = WatchedChunk { point: report.point, ..watched };
-            change.put_or_remove_watched_chunk(report.handle, file, Some(&watched).filter(|_| !is_finished));
+            change.put_or_remove_watched_chunk(report.handle, file, (!is_finished).then_some(&watched));
         }
     }
     Ok(Applied::Done {})
@@ -422,7 +422,7 @@ pub(crate) fn set_length_and_unwatch(
         return Err(Rejected::BadLength { asked: length, limit });
     }
     change.end_share_links_with(LinkCondition::Content(file.id));
-    file.more.length = Some(length).filter(|_| file.chunk_count > 0);
+    file.more.length = (file.chunk_count > 0).then_some(length);
     for index in file.chunk_count.saturating_sub(UNWATCHED_MAX)..file.chunk_count {
         let handle = read::file_chunk(change.view(), file.id, ChunkIndex::from_raw(index))?;
         change.put_or_remove_watched_chunk(handle, file.id, None);

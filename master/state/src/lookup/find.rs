@@ -103,7 +103,7 @@ impl Search<'_> {
                 stack.extend(self.open_directory(view, &entry, path.clone(), depth, ""));
             }
             if found.items.len().max(found.closed.len()) >= limit.max(1) || visited >= VISITED_MAX {
-                found.next = Some(path).filter(|_| !stack.is_empty());
+                found.next = (!stack.is_empty()).then_some(path);
                 break;
             }
         }

@@ -1,7 +1,7 @@
 //! The only source of random numbers, which tests can seed.
 
 use parking_lot::Mutex;
-use rand::{RngCore, SeedableRng, rngs::SmallRng};
+use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 pub trait Random: Send + Sync {
     fn bits64(&self) -> u64;

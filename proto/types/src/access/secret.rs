@@ -87,11 +87,15 @@ macro_rules! secret_text {
 
 secret_text!(
     /// The login of a person or program.
-    Token, TOKEN_PREFIX, "token"
+    Token,
+    TOKEN_PREFIX,
+    "token"
 );
 secret_text!(
     /// Lets servers fetch a certificate, for a day.
-    Invitation, INVITATION_PREFIX, "invitation"
+    Invitation,
+    INVITATION_PREFIX,
+    "invitation"
 );
 
 impl Invitation {

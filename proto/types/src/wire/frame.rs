@@ -341,7 +341,7 @@ pub async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Opt
     }
     let mut meta = Bytes::from(body);
     let crcs = meta.split_off(meta_length);
-    let crcs = crcs.chunks_exact(4).map(|crc| u32_at(crc, 0)).collect();
+    let crcs = crcs.as_chunks::<4>().0.iter().map(|crc| u32_at(crc, 0)).collect();
     Ok(Some(Frame { head, meta, crcs }))
 }
 

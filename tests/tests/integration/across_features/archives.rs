@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use gfs_client::fs::{VersionId, Versioning};
 use gfs_tests::wait_until_coded;
-use rand::Rng;
+use rand::RngExt;
 
 use super::buckets;
 use super::world::{VOLUME, World};

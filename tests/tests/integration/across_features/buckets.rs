@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use gfs_client::fs::{Changes, VersionId, Versioning};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::world::World;

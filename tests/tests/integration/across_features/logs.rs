@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use gfs_client::fs::{Changes, Log, Records};
 use gfs_tests::TIMEOUT;
-use rand::Rng;
+use rand::RngExt;
 
 use super::world::World;
 

@@ -13,7 +13,7 @@ mod world;
 
 use anyhow::{Context, Result, ensure};
 use gfs_proto::coding::Code;
-use rand::Rng;
+use rand::RngExt;
 
 use self::archives::Archive;
 use self::events::Inbox;

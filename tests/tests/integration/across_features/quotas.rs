@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use gfs_client::fs::{Changes, ErrorKind, Versioning};
 use gfs_tests::{TIMEOUT, eventually};
-use rand::Rng;
+use rand::RngExt;
 
 use super::world::World;
 

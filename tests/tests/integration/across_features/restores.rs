@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use gfs_client::fs::{EntryId, EventKind, File, Lock};
 use gfs_tests::{Role, TIMEOUT};
-use rand::Rng;
+use rand::RngExt;
 
 use super::Model;
 use super::events::Inbox;

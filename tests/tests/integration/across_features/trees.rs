@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use gfs_client::fs::{Changes, EntryId, VersionId, VersionRule, Versioning};
-use rand::Rng;
+use rand::RngExt;
 
 use super::buckets;
 use super::world::{VOLUME, World, unless_refused};

@@ -5,7 +5,7 @@ use gfs_client::fs::{Changes, ErrorKind, Gfs};
 use gfs_proto::coding::Code;
 use gfs_tests::{Cluster, Shape, set_code, wait_until_coded};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::s3::keys::{Gateway, Key};
 use crate::security::authentication::{Person, operate};

@@ -10,7 +10,7 @@ use gfs_client::fs::{ErrorKind, Gfs};
 use gfs_proto::id::ChunkIndex;
 use gfs_tests::{Cluster, Mounted, Need, Release, Role, Shape, TIMEOUT, eventually, require};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::bit_rot::{chunk_file, flip};
 use super::chunks_of;

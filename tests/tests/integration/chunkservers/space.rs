@@ -13,7 +13,7 @@ use gfs_proto::id::{EntryId, ServerId};
 use gfs_tests::{Cluster, Role, Shape, TIMEOUT, eventually, explain_chunks, is_fully_coded};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::{json_lines, printed};
 

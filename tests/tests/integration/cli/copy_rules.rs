@@ -13,7 +13,7 @@ use gfs_client::fs::{Changes, Gfs, Versioning};
 use gfs_tests::{Cluster, Shape, TIMEOUT, eventually};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::sync::script;

@@ -11,7 +11,7 @@ use gfs_tests::{
     Cluster, Mounted, Need, Role, Shape, TIMEOUT, eventually, output_within, require, workspace,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
 use self::writers::{State, Writers};

@@ -19,7 +19,7 @@ use gfs_proto::pb::{ExplainedChunk, ReplicaState};
 use gfs_proto::size::BLOCK_BYTES;
 use gfs_tests::{Cluster, Shape, TIMEOUT, eventually, explain_chunks, set_code, wait_until_coded};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The directory that has the code.
 const COLD: &str = "/cold";

@@ -4,5 +4,6 @@ pub(crate) mod clients;
 pub(crate) mod copies;
 pub(crate) mod keys;
 pub(crate) mod lifecycles;
+pub(crate) mod requests;
 pub(crate) mod single;
 pub(crate) mod versions;

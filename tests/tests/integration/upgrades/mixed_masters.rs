@@ -5,7 +5,7 @@ use std::time::Duration;
 use gfs_client::fs::{Changes, Gfs, New, Result};
 use gfs_tests::{Cluster, OldProgram, Release, Role, Shape, TIMEOUT, compare_states, eventually, require};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::release_at;
 use crate::printed;

@@ -176,7 +176,7 @@ impl Cluster {
         });
         Description {
             private_buckets: Some(self.private_buckets),
-            share_links: Some(self.share_links).filter(|_| !self.is_unsecured),
+            share_links: (!self.is_unsecured).then_some(self.share_links),
             users: users.map(|user| (user.name.clone(), describe_user(user))).collect(),
             keys: keys.map(|(id, key)| (id.clone(), key.entry.clone())).collect(),
             buckets: buckets.collect(),

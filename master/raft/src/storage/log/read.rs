@@ -5,7 +5,6 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
-use futures::Stream;
 use gfs_proto::net::blocking;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use openraft::storage::RaftLogReader;
@@ -142,21 +141,6 @@ impl RaftLogReader<TypeConfig> for LogReader {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         self.read(start, end, PIECE_BYTES_MAX)
-    }
-
-    /// Reads in pieces, because a follower that was down for long may have to apply millions of entries.
-    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + Send
-    where
-        RB: RangeBounds<u64> + Clone + Debug + Send,
-    {
-        let (from, until) = half_open_bounds(&range);
-        let reader = &*self;
-        let pieces = futures::stream::try_unfold(from, move |from| async move {
-            let entries = reader.read(from, until, PIECE_BYTES_MAX)?;
-            let next = entries.last().map(|entry| entry.log_id.index + 1);
-            Ok::<_, io::Error>(next.map(|next| (futures::stream::iter(entries.into_iter().map(Ok)), next)))
-        });
-        Box::pin(futures::TryStreamExt::try_flatten(pieces))
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

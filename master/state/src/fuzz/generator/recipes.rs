@@ -412,7 +412,7 @@ pub(super) fn truncate(pick: &mut Pick<'_, '_>) -> Command {
     let last = u32::try_from(length.saturating_sub(1) / pick.chunk_bytes()).unwrap_or(u32::MAX);
     let old = pick.chunk_at(file, ChunkIndex::from_raw(last));
     let cut = TruncatedCopy { old: old.handle, version: old.version, copy, members: old.members };
-    Command::Truncate { file, length, cut: Some(cut).filter(|_| !pick.one_in(4)) }
+    Command::Truncate { file, length, cut: (!pick.one_in(4)).then_some(cut) }
 }
 
 fn open_drafts(pick: &mut Pick<'_, '_>) -> Command {

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use gfs_proto::id::{EntryId, LogIndex};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::chunks::copy_on_write;
 use crate::lookup::{cut, read};

@@ -6,7 +6,7 @@ use std::fs;
 use gfs_tests::{Cluster, Need, Shape, require};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::program::Program;
 use super::{KINDS, mount};

@@ -7,7 +7,7 @@ use gfs_client::fs::Gfs;
 use gfs_tests::{Hosts, Loopback, eventually, wait_until_coded};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;
 
 use super::AddedServer;

@@ -154,7 +154,7 @@ struct PythonSdk;
 
 impl PythonSdk {
     fn command() -> Command {
-        let beside = std::env::current_exe().unwrap().with_file_name("../../python/venv/bin/python");
+        let beside = gfs_tests::programs_folder().unwrap().with_file_name("python/venv/bin/python");
         Command::new(std::env::var_os("GFS_PYTHON").map_or(beside, PathBuf::from))
     }
 }

@@ -75,7 +75,7 @@ impl Planner<'_> {
             ("group", new.group != old.group),
             ("mode", new.mode != old.mode),
         ]);
-        let ownership = Some(new).filter(|_| if is_new { pair.wanted.mode.is_some() } else { new != old });
+        let ownership = if is_new { pair.wanted.mode.is_some() } else { new != old }.then_some(new);
         let settings = self.changed_settings(pair, new, ownership.is_some(), &mut names);
         let storage = self.changed_storage(pair, &mut names);
         let limits_rights = settings.iter().any(|it| matches!(it, Setting::Policy(_) | Setting::Block(_)));
