@@ -144,7 +144,7 @@ impl HttpTarget {
     pub(crate) fn with_token(self, token: Option<&str>) -> Result<Self, PostError> {
         let Some(token) = token else { return Ok(self) };
         let header = if token.contains(' ') { token.to_owned() } else { format!("Bearer {token}") };
-        let header = HeaderValue::try_from(header).map_err(|_| PostError {
+        let header = HeaderValue::from_bytes(header.as_bytes()).map_err(|_| PostError {
             what: "the token has a character that is not allowed in an HTTP header".to_owned(),
             step: "write the token as one line of text",
         })?;

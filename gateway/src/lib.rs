@@ -73,7 +73,7 @@ use crate::mapping::object_paths::BucketRoot;
 use crate::metrics::Metrics;
 use crate::operations::dispatch::S3Api;
 use crate::s3s_fixes::requests::{CorrectingRoute, XML_BYTES_MAX};
-use crate::s3s_fixes::responses::WithPreparedErrors;
+use crate::s3s_fixes::responses::CorrectingAccess;
 use crate::settings::cache::SettingsCache;
 use crate::storage::object_store::ObjectStore;
 use crate::transfer::memory_pool::MemoryPool;
@@ -205,7 +205,7 @@ fn spawn_tasks(
 fn build_service(config: &Config, users: Arc<UserConnections>, keys: KeyCache) -> S3Service {
     let mut executing = service_builder(config, keys.clone());
     let authorizer = Arc::new(Authorizer::new(users, config.proxies.clone()));
-    executing.set_access(WithPreparedErrors(RequestCheck));
+    executing.set_access(CorrectingAccess(RequestCheck));
     let mut verifying = service_builder(config, keys.clone());
     let scheme = config.scheme();
     let domains = BucketDomains::new(&config.domains);

@@ -58,7 +58,7 @@ pub(crate) fn redirect(location: &str) -> Response<String> {
 
 /// A value with control characters is left out.
 pub(crate) fn set_header<B>(response: &mut Response<B>, name: HeaderName, value: &str) {
-    response.headers_mut().extend(HeaderValue::try_from(value).ok().map(|value| (name, value)));
+    response.headers_mut().extend(HeaderValue::from_bytes(value.as_bytes()).ok().map(|value| (name, value)));
 }
 
 pub(crate) fn asset(name: &str) -> Option<Response<String>> {

@@ -59,7 +59,7 @@ impl FormAnswer {
             body = self.to_xml(etag).into();
             parts.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
         }
-        if let Ok(location) = HeaderValue::try_from(location) {
+        if let Ok(location) = HeaderValue::from_bytes(location.as_bytes()) {
             parts.headers.insert(LOCATION, location);
         }
         parts.headers.remove(CONTENT_LENGTH);

@@ -50,7 +50,8 @@ impl Form {
         let mut reader = FormReader::new(content_type.unwrap_or_default(), body)?;
         let head = reader.read_head().await?;
         // No signature covers this type, so it must not turn the upload into a web page.
-        let file_type = HeaderValue::from_str(&head.file_type).ok().filter(|_| is_passive(&head.file_type));
+        let file_type =
+            HeaderValue::from_bytes(head.file_type.as_bytes()).ok().filter(|_| is_passive(&head.file_type));
         Ok(Self { request, target, fields: Fields::new(head)?, file_type, reader })
     }
 

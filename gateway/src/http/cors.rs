@@ -134,7 +134,9 @@ impl Permission {
             (ACCESS_CONTROL_EXPOSE_HEADERS, exposed),
             (ACCESS_CONTROL_MAX_AGE, self.max_age_seconds.map(|age| age.to_string()).unwrap_or_default()),
         ] {
-            if let Some(value) = HeaderValue::try_from(value).ok().filter(|value| !value.is_empty()) {
+            if let Some(value) =
+                HeaderValue::from_bytes(value.as_bytes()).ok().filter(|value| !value.is_empty())
+            {
                 answer.insert(name, value);
             }
         }

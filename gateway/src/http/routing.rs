@@ -237,7 +237,8 @@ mod tests {
 
     fn kind(method: Method, uri: &str, headers: &[(&str, &str)]) -> Result<RequestKind, String> {
         let request = Request::builder().method(method).uri(uri);
-        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let request =
+            headers.iter().fold(request, |request, (name, value)| request.header(*name, value.as_bytes()));
         classify(&request.body(()).unwrap()).map_err(|error| error.code().as_str().to_owned())
     }
 

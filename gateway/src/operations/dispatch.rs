@@ -11,7 +11,7 @@ use crate::auth::signed_headers::parameters_of;
 use crate::error::repeat_if_replaced;
 use crate::operations::buckets::{check_acl_is_unchanged, full_control_acl};
 use crate::operations::list_objects::fixed_owner;
-use crate::s3s_fixes::responses::prepare_error;
+use crate::s3s_fixes::responses::{ChosenHeaders, prepare_error};
 use crate::settings::cors_rules::CorsRules;
 use crate::settings::encryption::DefaultEncryption;
 
@@ -92,7 +92,11 @@ operations! {
     }
 
     fn get_object(GetObjectInput) -> GetObjectOutput {
-        repeat_if_replaced(|| gateway.get_object(context, &input)).await
+        let mut answer = repeat_if_replaced(|| gateway.get_object(context, &input)).await?;
+        if let Some(ChosenHeaders(headers)) = request.extensions.get().cloned() {
+            answer.headers.extend(headers);
+        }
+        Ok(answer)
     }
     fn head_object(HeadObjectInput) -> HeadObjectOutput {
         repeat_if_replaced(|| gateway.head_object(context, &input)).await

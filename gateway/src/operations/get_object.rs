@@ -4,11 +4,16 @@ use std::ops::Range;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use gfs_client::fs::{Attributes, File};
-use hyper::header::{CACHE_CONTROL, ETAG, EXPIRES, HeaderValue, IF_RANGE, LAST_MODIFIED};
+use hyper::HeaderMap;
+use hyper::header::{
+    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, ETAG, EXPIRES,
+    HeaderValue, IF_RANGE, LAST_MODIFIED,
+};
 use s3s::dto::{
     ETag, ETagCondition, GetObjectInput, GetObjectOutput, HeadObjectInput, HeadObjectOutput, StreamingBlob,
     Timestamp, TimestampFormat,
 };
+use s3s::header::X_AMZ_WEBSITE_REDIRECT_LOCATION;
 use s3s::{S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
 
 use crate::auth::request_context::{Gateway, RequestContext};
@@ -89,7 +94,8 @@ impl Object {
     fn not_modified_error(&self) -> S3Error {
         let mut error = S3Error::new(S3ErrorCode::NotModified);
         let stored = self.headers();
-        let value = |text: Option<String>| text.and_then(|text| HeaderValue::try_from(text).ok());
+        let value =
+            |text: Option<String>| text.and_then(|text| HeaderValue::from_bytes(text.as_bytes()).ok());
         let headers = [
             (ETAG, etag_of(&self.attributes).to_http_header().ok()),
             (LAST_MODIFIED, value(http_date(self.modified_in_whole_seconds()))),
@@ -146,39 +152,46 @@ macro_rules! open_with_response {
         let part = RequestedRange::new(&object, $input.range, $input.part_number, $context)?;
         let sum = $gateway.checksum_to_send(&object, &part, $input.checksum_mode.is_some()).await?;
         let may_read = |action| $context.may_also_read(action, &$input.key, $input.version_id.as_deref());
-        let headers = object.headers();
+        let mut headers = object.headers();
         let retention = object.attributes.retention.filter(|_| may_read(Action::GetObjectRetention));
         let legal_hold = object.attributes.legal_hold.filter(|_| may_read(Action::GetObjectLegalHold));
         let mut output = $output {
             accept_ranges: Some("bytes".to_owned()),
-            cache_control: headers.cache_control,
-            content_disposition: headers.content_disposition,
-            content_encoding: headers.content_encoding,
-            content_language: headers.content_language,
             content_length: i64::try_from(part.range.end - part.range.start).ok(),
             content_range: part.header,
-            content_type: headers.content_type.or_else(|| Some(object.default_content_type().to_owned())),
             checksum_type: sum.as_ref().and(object.checksum()).map(S3Checksum::checksum_type),
             e_tag: Some(etag_of(&object.attributes)),
-            expires: headers.expires.and_then(http_date_from_seconds),
             last_modified: Some(object.modified_in_whole_seconds().into()),
-            metadata: Some(headers.metadata.into_iter().collect()),
+            metadata: Some(std::mem::take(&mut headers.metadata).into_iter().collect()),
             object_lock_legal_hold_status: legal_hold.map(|is_on| legal_hold_name(is_on).to_owned().into()),
             object_lock_mode: retention.map(|retention| mode_name(retention.mode).to_owned().into()),
             object_lock_retain_until_date: retention.map(|retention| retention.until.into()),
             parts_count: part.count,
             version_id: object.version.clone(),
-            website_redirect_location: headers.redirect,
             ..$output::default()
         };
         set_checksum!(output, &sum);
-        let expires = headers.expires_text.and_then(|text| HeaderValue::try_from(text).ok());
         output.expiration = $gateway.expiration_of_opened(&$input.bucket, &$input.key, &object).await;
-        let answer =
-            S3Response::with_headers(output, expires.map(|text| (EXPIRES, text)).into_iter().collect());
+        let answer = S3Response::with_headers(output, text_headers(headers, object.default_content_type()));
         let tag_count = object.tag_count().filter(|_| may_read(Action::GetObjectTagging));
         (answer, object, part.range, tag_count)
     }};
+}
+
+/// The stored headers whose text users choose. They bypass s3s, which fails on letters outside of ASCII.
+fn text_headers(stored: StoredHeaders, default_type: &str) -> HeaderMap {
+    let headers = [
+        (CACHE_CONTROL, stored.cache_control),
+        (CONTENT_DISPOSITION, stored.content_disposition),
+        (CONTENT_ENCODING, stored.content_encoding),
+        (CONTENT_LANGUAGE, stored.content_language),
+        (CONTENT_TYPE, stored.content_type.or_else(|| Some(default_type.to_owned()))),
+        (EXPIRES, stored.expires_text.or_else(|| http_date_from_seconds(stored.expires?))),
+        (X_AMZ_WEBSITE_REDIRECT_LOCATION, stored.redirect),
+    ];
+    let encode =
+        |(name, text): (_, Option<String>)| Some((name, HeaderValue::from_bytes(text?.as_bytes()).ok()?));
+    headers.into_iter().filter_map(encode).collect()
 }
 
 struct RequestedRange {

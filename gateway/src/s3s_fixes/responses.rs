@@ -5,10 +5,13 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
-use hyper::{Method, StatusCode};
+use hyper::header::{
+    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, HeaderValue,
+};
+use hyper::{HeaderMap, Method, StatusCode};
 use s3s::access::{S3Access, S3AccessContext};
-use s3s::{Body, HttpResponse, S3Error, S3ErrorCode, S3Result, StdError};
+use s3s::dto::GetObjectInput;
+use s3s::{Body, HttpResponse, S3Error, S3ErrorCode, S3Request, S3Result, StdError, s3_error};
 
 /// Stands for a character that XML can't contain.
 const UNKNOWN: char = char::REPLACEMENT_CHARACTER;
@@ -91,7 +94,7 @@ pub(crate) fn prepare_error(mut error: S3Error, is_head: bool) -> S3Error {
     // MinIO's clients read the reason from this header.
     if is_head
         && error.status_code() == Some(StatusCode::FORBIDDEN)
-        && let Ok(reason) = HeaderValue::from_str(&message)
+        && let Ok(reason) = HeaderValue::from_bytes(message.as_bytes())
     {
         let mut headers = error.headers().cloned().unwrap_or_default();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
@@ -102,14 +105,36 @@ pub(crate) fn prepare_error(mut error: S3Error, is_head: bool) -> S3Error {
     error
 }
 
-/// An access check whose errors go through [`prepare_error`].
-pub(crate) struct WithPreparedErrors<A>(pub(crate) A);
+/// In the extensions of a `GetObject`: the headers that its `response-..` parameters ask for.
+#[derive(Clone, Debug)]
+pub(crate) struct ChosenHeaders(pub(crate) HeaderMap);
+
+/// An access check, and the corrections that need its place between the parser of s3s and the operation.
+pub(crate) struct CorrectingAccess<A>(pub(crate) A);
 
 #[async_trait::async_trait]
-impl<A: S3Access> S3Access for WithPreparedErrors<A> {
+impl<A: S3Access> S3Access for CorrectingAccess<A> {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let is_head = request.method() == Method::HEAD;
         self.0.check(request).await.map_err(|error| prepare_error(error, is_head))
+    }
+
+    /// Takes the [`ChosenHeaders`] away from s3s, which refuses letters outside of ASCII.
+    async fn get_object(&self, request: &mut S3Request<GetObjectInput>) -> S3Result<()> {
+        let (input, mut headers) = (&mut request.input, HeaderMap::new());
+        for (name, text) in [
+            (CACHE_CONTROL, &mut input.response_cache_control),
+            (CONTENT_DISPOSITION, &mut input.response_content_disposition),
+            (CONTENT_ENCODING, &mut input.response_content_encoding),
+            (CONTENT_LANGUAGE, &mut input.response_content_language),
+            (CONTENT_TYPE, &mut input.response_content_type),
+        ] {
+            let Some(text) = text.take() else { continue };
+            let invalid = |_| s3_error!(InvalidRequest, "response-{name} has a control character: remove it");
+            headers.insert(&name, HeaderValue::from_bytes(text.as_bytes()).map_err(invalid)?);
+        }
+        request.extensions.insert(ChosenHeaders(headers));
+        Ok(())
     }
 }
 
@@ -146,7 +171,6 @@ mod tests {
     use futures::stream;
     use http_body_util::StreamBody;
     use hyper::body::Frame;
-    use s3s::s3_error;
 
     use super::*;
 

@@ -44,6 +44,18 @@ async fn unusual_requests_get_the_answers_of_the_gateway() {
     for (request, status, text) in steps {
         check(&client.send(request).await.unwrap(), status, text);
     }
+    for name in
+        ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type"]
+    {
+        check(&client.send(put("/work/f").header(name, "größe").body(b"kept")).await.unwrap(), 200, "");
+        let chosen = get("/work/f").query(&format!("response-{name}"), "süß");
+        for (request, value) in
+            [(get("/work/f"), "größe"), (Request::new("HEAD", "/work/f"), "größe"), (chosen, "süß")]
+        {
+            let answer = client.send(request).await.unwrap();
+            assert_eq!(answer.header(name), Some(value), "{answer}");
+        }
+    }
     let attributes = get("/work/f?attributes=").header("x-amz-object-attributes", "ETag");
     check(&client.send(attributes).await.unwrap(), 200, "<ETag>4d8b6084f3d167b76cac66a22a91be02</ETag>");
     let stranger = s3.client(&Key::new(&cluster, &["--read", "/other"]));
