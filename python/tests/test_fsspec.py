@@ -144,3 +144,11 @@ def test_silent_cluster_is_not_a_missing_file(own_cluster):
     fs = GfsFileSystem(own_cluster.masters, patience=2)
     with own_cluster.paused("master"), pytest.raises(TimeoutError):
         fs.exists("/a")
+
+
+def test_expansion_can_leave_out_directories(fs, home):
+    files = {f"{home}/a": b"1", f"{home}/d/b": b"2"}
+    fs.pipe(files)
+    assert fs.expand_path(home, recursive=True, withdirs=False) == list(files)
+    assert fs.expand_path(f"{home}/*", withdirs=False) == [f"{home}/a"]
+    assert fs.cat(home, recursive=True) == files

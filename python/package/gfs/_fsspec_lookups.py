@@ -330,6 +330,7 @@ class Lookups(AbstractFileSystem, metaclass=_Instances):
         recursive: bool = False,
         maxdepth: int | None = None,
         assume_literal: bool = False,
+        withdirs: bool = True,
         **kwargs: Any,
     ) -> list[str]:
         """What paths and patterns name, and with `recursive` what is below. No existing path is a pattern."""
@@ -342,9 +343,9 @@ class Lookups(AbstractFileSystem, metaclass=_Instances):
                 raise NotFoundError(f"{name} does not exist", name)
             else:
                 matches, depth = [name], maxdepth
-            found.update(matches)
+            found.update(match for match in matches if withdirs or not self.isdir(match))
             for match in matches if recursive and depth != 0 else ():
-                found.update(self.find(match, depth, withdirs=True))
+                found.update(self.find(match, depth, withdirs=withdirs))
         if not found:
             raise NotFoundError(f"nothing matches {path}", str(path))
         return sorted(found)
