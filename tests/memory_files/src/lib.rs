@@ -255,6 +255,7 @@ impl MemoryFiles {
         };
         machine.names.retain(|path, _| keep(path));
         machine.names_durable.retain(|path, _| keep(path));
+        machine.name_changes.retain(|(path, _)| keep(path));
     }
 
     /// Sets a quota: writes beyond it fail, although the disk reports free space.
