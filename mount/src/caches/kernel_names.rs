@@ -88,6 +88,8 @@ struct Refusal {
     is_repeated: bool,
     /// The file at the end of that path, until the thread looks up another name.
     found: Option<(NameHash, EntryId)>,
+    /// The name of the file at the end of that path, until the thread uses a file or looks up another name.
+    unused: Option<NameHash>,
     /// The name of the file whose `open` was refused, until the thread opens a file again.
     opening: Option<NameHash>,
     /// The last name in the target of the last symbolic link that the thread has looked up since.
@@ -186,6 +188,7 @@ impl KernelNames {
             refusal.names.retain(|name| *name != hash);
             let ends_path = entry.is_file() && !refusal.is_repeated && !refusal.is_ignored;
             refusal.found = ends_path.then_some((hash, entry.id));
+            refusal.unused = (ends_path || refusal.unused == Some(hash)).then_some(hash);
             refusal.is_repeated |= entry.is_file();
             if entry.is_symlink() {
                 refusal.link_target = entry.target.rsplit('/').next().map(str::to_owned);
@@ -218,7 +221,17 @@ impl KernelNames {
         let mut names = self.0.lock();
         let name = refused.and_then(|id| names.by_id.peek(&id)).map(GivenName::hash);
         if let Some(last) = names.refusals.get(&caller).filter(|_| caller != Caller::UNKNOWN) {
-            last.opening = name;
+            (last.opening, last.unused) = (name, None);
+        }
+    }
+    /// Whether a thread's second attempt has found its file, and may look it up once more before it uses it.
+    pub(crate) fn has_unused_answer(&self, caller: Caller) -> bool {
+        self.0.lock().refusals.peek(&caller).is_some_and(|last| last.unused.is_some())
+    }
+    /// Notes that a thread uses an entry, so its next lookup belongs to another step or call.
+    pub(crate) fn record_use(&self, caller: Caller) {
+        if let Some(last) = self.0.lock().refusals.get(&caller) {
+            last.unused = None;
         }
     }
     /// How long the kernel may use a name of a listing: at most `valid`.
@@ -287,8 +300,12 @@ impl KernelNames {
             .peek(&hash)
             .is_some_and(|name| is_recent(name.replaced) && is_recent(name.shared));
         let is_only_read = is_unclear && !is_recent(names.renamed_to.peek(&hash).copied());
+        // If another thread has given the kernel an older file under this name meanwhile, the kernel asks again in the same attempt.
+        let is_replaced = names.contended.peek(&hash).is_some_and(|name| is_recent(name.replaced));
+        let may_ask_again = is_replaced && lookup.caller != Caller::UNKNOWN;
         let is_second_attempt = names.refusals.peek(&lookup.caller).is_some_and(|last| {
-            last.is_following_link(lookup, entry) || last.is_opening_again(lookup, entry)
+            let asks_again = may_ask_again && last.unused == Some(hash) && last.until > lookup.began;
+            asks_again || last.is_following_link(lookup, entry) || last.is_opening_again(lookup, entry)
         });
         !is_only_read && !is_second_attempt && names.other_name(hash, entry, lookup.began).is_some()
     }
@@ -352,6 +369,7 @@ impl KernelNames {
                 is_ignored,
                 is_repeated: false,
                 found: None,
+                unused: None,
                 opening: None,
                 link_target: None,
             },

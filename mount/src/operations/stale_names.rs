@@ -30,6 +30,10 @@ impl Tree {
             self.look_up_or_refuse(&lookup).await.inspect_err(|_| self.kernel_names.remove(at))?;
         let valid = self.unless_pinned(found.entry.id, found.validity.name);
         found.validity.name = self.kernel_names.finish_lookup(&lookup, &found.entry, valid);
+        if self.kernel_names.has_unused_answer(caller) {
+            // Otherwise a `stat` would end unseen, and the thread's next call could pass for the same one.
+            found.validity.attributes = Duration::ZERO;
+        }
         self.files.shared.names.insert(found.entry.id, at);
         Ok(found)
     }
@@ -123,6 +127,7 @@ impl Tree {
         id: EntryId,
         result: KernelResult<T>,
     ) -> KernelResult<T> {
+        self.kernel_names.record_use(caller);
         match result {
             // The unused id always gets `ESTALE`, even twice in one call: before a `link`, the kernel asks for the file's
             // attributes, and ignores an error there.
@@ -142,6 +147,7 @@ impl Tree {
         call: impl Future<Output = KernelResult<T>>,
     ) -> KernelResult<T> {
         let began = Instant::now();
+        self.kernel_names.record_use(caller);
         for directory in directories {
             if self.kernel_names.is_contended(*directory) {
                 self.refuse_if_replaced(caller, *directory, began).await?;

@@ -61,6 +61,26 @@ async fn repeated_open_may_look_its_name_up_many_times() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn repeated_call_may_look_a_replaced_name_up_again_until_it_uses_the_file() {
+    let uses: [fn(&KernelNames); 2] =
+        [|names| names.record_use(THREAD), |names| names.end_open(THREAD, None)];
+    for use_file in uses {
+        let names = KernelNames::default();
+        let (mut replaced, replacing) = (entry(8, EntryKind::File), entry(9, EntryKind::File));
+        replaced.name = NEW.1.into();
+        look_up(&names, OLD, &replacing);
+        assert_eq!(look_up(&names, NEW, &replacing), None);
+        // Other threads list the directory, and have their own lookups refused.
+        names.record_listed(NEW.0, &replaced, FRESH);
+        names.remove(NEW);
+        assert_eq!([(); 4].map(|()| look_up(&names, NEW, &replacing)), [Some(Duration::ZERO); 4]);
+        assert!(names.has_unused_answer(THREAD));
+        use_file(&names);
+        assert_eq!(look_up(&names, NEW, &replacing), None, "the next call may be a rename");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn each_rename_to_one_target_is_refused() {
     let names = KernelNames::default();
     for file in [8, 9].map(|id| entry(id, EntryKind::File)) {
