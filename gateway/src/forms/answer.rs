@@ -76,8 +76,7 @@ impl FormAnswer {
 
     fn to_xml(&self, etag: &str) -> String {
         let element = |(name, text): (&str, &str)| {
-            let text = to_xml_safe(text).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-            let text = text.replace('\r', "&#13;");
+            let text = quick_xml::escape::partial_escape(to_xml_safe(text));
             format!("<{name}>{text}</{name}>")
         };
         let texts =
