@@ -225,9 +225,9 @@ fn service_builder(config: &Config, keys: KeyCache) -> S3ServiceBuilder {
     limits.put_object_max_size = None;
     // The checks of a request rely on its ordinary parameters, so `x-id` must not choose another operation.
     limits.operation_id_routing = false;
-    // An upload without a length is refused, instead of emptying the object.
+    // Otherwise s3s takes a missing `Content-Length` for 0, and such a PUT would empty the object instead of failing.
     limits.normalize_content_length = false;
-    // `date_header` adds it. One that the client has sent needs a signature all the same.
+    // `date_header` adds this header after the client has signed. If the client sends it, `signed_headers` requires its signature.
     limits.unsigned_amz_header_allowlist = vec!["x-amz-date".into()];
     let mut builder = S3ServiceBuilder::new(S3Api { disks_encrypted: config.disks_encrypted });
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(limits))));

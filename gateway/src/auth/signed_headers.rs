@@ -7,7 +7,7 @@ use s3s::{S3Error, S3Result, s3_error};
 
 /// Longest life of a presigned URL in seconds, as in S3.
 pub(crate) const PRESIGNED_SECONDS_MAX: u64 = 7 * 86_400;
-/// How the headers begin that proxies add to a signed request.
+/// Prefix of the headers that proxies add to a request after it was signed.
 const PROXY_PREFIX: &str = "x-amz-cf-";
 /// Pairs of headers in which the first makes the second ineffective (RFC 9110, section 13).
 const OVERRIDES: [(&str, &str); 3] =
@@ -57,7 +57,7 @@ impl SignedHeaders {
         Self(names.collect::<Vec<_>>().join(";"))
     }
 
-    /// Compares exactly: a name in capitals does not count.
+    /// Whether this header is signed. The comparison is case-sensitive.
     pub(crate) fn contains(&self, name: &str) -> bool {
         self.0.split(';').any(|signed| signed == name)
     }
@@ -92,7 +92,8 @@ impl SignedHeaders {
     }
 }
 
-/// Goes before s3s, which refuses each unsigned `x-amz-..` header without naming it. Removes those of proxies, and names the others.
+/// Removes the unsigned `x-amz-..` headers of proxies, and fails on other ones that need a signature.
+/// Call this before s3s, which rejects both kinds, and does not name the header in its error.
 pub(crate) fn check_amz_headers<B>(request: &mut Request<B>) -> S3Result<()> {
     let Ok(signed) = SignedHeaders::of_request(request.uri(), request.headers()) else { return Ok(()) };
     let is_unsigned =

@@ -178,7 +178,7 @@ macro_rules! open_with_response {
     }};
 }
 
-/// The stored headers whose text users choose. They bypass s3s, which fails on letters outside of ASCII.
+/// An object's stored free-text headers. They are encoded here, because s3s fails on non-ASCII characters.
 fn text_headers(stored: StoredHeaders, default_type: &str) -> HeaderMap {
     let headers = [
         (CACHE_CONTROL, stored.cache_control),

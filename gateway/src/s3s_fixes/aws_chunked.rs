@@ -1,7 +1,7 @@
 //! Converts bodies in the encoding `aws-chunked` before the library s3s reads them.
 //!
-//! s3s collects each chunk in memory before it passes the chunk on, and some clients send a whole object as
-//! one chunk. So unsigned chunks are split here as they arrive. Signed chunks can't be split, because the
+//! Some clients send a whole object as one chunk, and s3s parses no chunk size of 4 GiB or more. So unsigned
+//! chunks are split here as they arrive. s3s keeps a signed chunk in memory. Signed chunks can't be split, because the
 //! signature covers the whole chunk. Their size is limited instead.
 
 use bytes::{Buf, Bytes};

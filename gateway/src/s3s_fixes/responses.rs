@@ -18,7 +18,7 @@ const UNKNOWN: char = char::REPLACEMENT_CHARACTER;
 /// How s3s begins each XML document.
 const DECLARATION: &[u8] = b"<?xml";
 
-/// Texts that help more than those of s3s.
+/// Error messages, by error code, that replace the default messages of s3s.
 const TEXTS: &[(&str, &str)] = &[
     (
         "InvalidBucketName",
@@ -119,7 +119,7 @@ impl<A: S3Access> S3Access for CorrectingAccess<A> {
         self.0.check(request).await.map_err(|error| prepare_error(error, is_head))
     }
 
-    /// Takes the [`ChosenHeaders`] away from s3s, which refuses letters outside of ASCII.
+    /// Moves the `response-..` parameters into [`ChosenHeaders`], because s3s rejects non-ASCII characters in them.
     async fn get_object(&self, request: &mut S3Request<GetObjectInput>) -> S3Result<()> {
         let (input, mut headers) = (&mut request.input, HeaderMap::new());
         for (name, text) in [
@@ -138,7 +138,7 @@ impl<A: S3Access> S3Access for CorrectingAccess<A> {
     }
 }
 
-/// Adds the id of the request to an error, and replaces a general text of s3s with one of [`TEXTS`].
+/// Adds the request id to an XML error. If its message is the default one of s3s, replaces that with the entry in [`TEXTS`].
 fn add_message_and_request_id<'a>(error: &str, id: &str) -> Cow<'a, str> {
     let error = error.replace("</Error>", &format!("<RequestId>{id}</RequestId></Error>"));
     let element = |name: &str| Some(error.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);

@@ -91,7 +91,7 @@ impl DiskWatch {
                 (network.disks.own(), waits.observe([log, state, &probe].map(DiskActivity::current)));
             network.disks.set_own(now);
             if now.hangs() != before.hangs() {
-                // Otherwise a leader campaigns again if its successor is slow.
+                // Start no election while the disk hangs: after a hand-over has timed out, this master could be elected again.
                 self.members.raft.runtime_config().elect(!now.hangs());
             }
             if now.hangs() && self.leadership.borrow().leading {

@@ -135,7 +135,8 @@ impl Succession {
         }
     }
 
-    /// Notes the answer to a heartbeat. The leader sends the next one only now, so a slow answer is no gap of the leader.
+    /// Restarts the silence timer when this master answers a heartbeat. The leader waits for that answer before it sends
+    /// the next heartbeat, so this master's own delay must not count as the leader's silence.
     pub(super) fn record_heartbeat_answer(&self, vote: Vote) {
         let now = self.now();
         if let Some(last) = self.heard.lock().last.as_mut().filter(|last| last.vote == vote) {

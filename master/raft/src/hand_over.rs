@@ -56,7 +56,8 @@ impl Node {
         }
     }
 
-    /// For a master that is about to stop. Otherwise a leader campaigns again if its successor is slow.
+    /// Keeps this master from starting elections. Call it before a stop: if a hand-over times out, openraft makes the old leader
+    /// a candidate again.
     pub(super) fn withdraw_from_elections(&self) {
         self.inner.raft.runtime_config().elect(false);
     }

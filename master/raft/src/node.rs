@@ -86,7 +86,7 @@ pub(super) struct NodeInner {
 impl NodeInner {
     /// See [`Node::until_failed`].
     pub(super) async fn until_failed(&self) -> NodeFailure {
-        // This channel closes when openraft stops. Its own metrics change with each message, and would wake the caller each time.
+        // `leadership` closes when openraft stops. openraft's metrics do too, but would also wake the caller at each message.
         let mut changes = self.leadership.clone();
         let fatal = async {
             while changes.changed().await.is_ok() {}

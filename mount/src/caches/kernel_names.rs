@@ -88,7 +88,7 @@ struct Refusal {
     is_repeated: bool,
     /// The file at the end of that path, until the thread looks up another name.
     found: Option<(NameHash, EntryId)>,
-    /// The name of the file at the end of that path, until the thread uses a file or looks up another name.
+    /// The file name that the retry has looked up, until the thread calls an operation or looks up another name.
     unused: Option<NameHash>,
     /// The name of the file whose `open` was refused, until the thread opens a file again.
     opening: Option<NameHash>,
@@ -224,11 +224,11 @@ impl KernelNames {
             (last.opening, last.unused) = (name, None);
         }
     }
-    /// Whether a thread's second attempt has found its file, and may look it up once more before it uses it.
+    /// Whether this thread's retry after `ESTALE` has looked up its file, but has not called an operation on it yet.
     pub(crate) fn has_unused_answer(&self, caller: Caller) -> bool {
         self.0.lock().refusals.peek(&caller).is_some_and(|last| last.unused.is_some())
     }
-    /// Notes that a thread uses an entry, so its next lookup belongs to another step or call.
+    /// Notes that a thread has called an operation, such as `getattr`. Its next lookup then no longer repeats the previous one.
     pub(crate) fn record_use(&self, caller: Caller) {
         if let Some(last) = self.0.lock().refusals.get(&caller) {
             last.unused = None;

@@ -1,4 +1,4 @@
-//! Converts the flags in calls of the kernel, and the flags in replies.
+//! Converts the open flags of FUSE requests, and chooses the caching flags of replies.
 
 use fuser::{FopenFlags, OpenFlags};
 use rustix::fs::OFlags;

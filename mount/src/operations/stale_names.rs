@@ -31,7 +31,8 @@ impl Tree {
         let valid = self.unless_pinned(found.entry.id, found.validity.name);
         found.validity.name = self.kernel_names.finish_lookup(&lookup, &found.entry, valid);
         if self.kernel_names.has_unused_answer(caller) {
-            // Otherwise a `stat` would end unseen, and the thread's next call could pass for the same one.
+            // Make the kernel send `getattr` for a `stat`. That tells the mount that the retry is over, so the thread's
+            // next system call, which may be a rename, is not mistaken for a part of it.
             found.validity.attributes = Duration::ZERO;
         }
         self.files.shared.names.insert(found.entry.id, at);

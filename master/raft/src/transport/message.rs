@@ -78,7 +78,7 @@ impl AppendBody {
 pub(crate) struct AppendReply {
     #[prost(uint32, tag = "1")]
     kind: u32,
-    // No release has sent the tag 2, or the kind 2.
+    // Tag 2 and kind 2 are reserved: older releases decode them as a partial success.
     #[prost(message, optional, tag = "3")]
     vote: Option<VoteRow>,
 }
