@@ -4,6 +4,7 @@ use std::path::Path;
 
 use gfs_proto::id::{ClusterId, ServerId};
 
+use super::background::checkpoint::{CheckpointKind, checkpoint};
 use super::*;
 
 const LENGTH: usize = 200_000;
@@ -103,6 +104,36 @@ fn last_replica_in_a_file_gets_no_bytes_of_a_deleted_one() {
         whole(&store, handle(3)).unwrap(),
         [&pattern(LENGTH, 1)[..], &[0; 50], &pattern(1, 3)].concat()
     );
+}
+
+#[test]
+fn end_of_a_shared_file_is_freed_when_no_replica_reaches_it() {
+    for case in ["deleted", "overwritten", "emptied", "shortened"] {
+        let (memory, files) = memory();
+        let store = three_in_one_file(&files);
+        let measure_until_idle = || (0..3).for_each(|_| store.measure_footprints(0).unwrap());
+        let file_bytes = || files.open(&chunk_path(&memory), files::Open::Existing).unwrap().len().unwrap();
+        let shorter = store.content(handle(2)).unwrap();
+        store.apply(handle(2), &append(1, pattern(100, 2))).unwrap().wait().unwrap();
+        measure_until_idle();
+        assert_eq!(file_bytes(), LENGTH as u64 + 100);
+        match case {
+            "deleted" => assert!(store.delete(handle(2), version(1)).unwrap()),
+            "overwritten" => store.apply(handle(2), &write(2, 0, pattern(10, 3))).unwrap().wait().unwrap(),
+            "emptied" => drop(store.store_version(handle(2), version(2), Membership::Joiner).unwrap()),
+            _ => {
+                store.store_version(handle(2), version(2), Membership::Base).unwrap();
+                let mut adoption =
+                    store.begin_adoption(handle(2), version(2), shorter, Origin::Unknown).unwrap();
+                adoption.write(0, &pattern(LENGTH, 1)).unwrap();
+                adoption.commit().unwrap();
+            }
+        }
+        // Writes the overwrite to the file.
+        checkpoint(&store.inner.disks[0], CheckpointKind::Periodic).unwrap();
+        measure_until_idle();
+        assert_eq!(file_bytes(), LENGTH as u64, "{case}");
+    }
 }
 
 /// A snapshot of a log is repaired on a server that has the log. The log has unsynced appends before, and other ones after a power cut.

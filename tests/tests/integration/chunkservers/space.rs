@@ -200,25 +200,33 @@ impl Trial {
     }
 
     /// Waits until no replica's file has an end that nobody uses. An append before that copies the file, which the model can't know.
+    ///
+    /// The model says how long the replicas are, and the disks which of them share a file. That can differ between servers: if one
+    /// has copied a replica instead of linking it, a later append or repair there can share a file where the model copies.
     async fn await_cut_ends(&self) {
         let are_cut = async || {
-            let (extents, mut lengths) = (self.model.extents(), BTreeMap::new());
+            let mut lengths = BTreeMap::new();
             for file in self.model.0.values() {
                 for found in self.fs.admin().explain(file.id, 0).await?.chunks {
-                    let extent =
-                        file.chunks.get(found.index as usize).map(|chunk| Rc::as_ptr(&chunk.borrow().extent));
-                    lengths.extend(extent.map(|extent| (found.handle, extents[&extent].length * UNIT)));
+                    let chunk = file.chunks.get(found.index as usize);
+                    lengths.extend(chunk.map(|chunk| (found.handle, (chunk.borrow().length * UNIT) as u64)));
                 }
             }
             for name in self.cluster.names(Role::Chunkserver) {
+                let mut by_inode = BTreeMap::<u64, Vec<_>>::new();
                 for entry in std::fs::read_dir(self.cluster.data_of(&name).join("chunks"))?.flatten() {
                     let file = entry.file_name().to_string_lossy().into_owned();
                     let handle = u64::from_str_radix(
                         file.split(|c: char| !c.is_ascii_hexdigit()).next().unwrap(),
                         16,
                     )?;
-                    let used = lengths.get(&handle).map_or(u64::MAX, |length| *length as u64);
-                    ensure!(entry.metadata()?.len() <= used, "{name} has more than {used} bytes in {file}");
+                    let found = entry.metadata()?;
+                    by_inode.entry(found.ino()).or_default().push((file, lengths.get(&handle), found.len()));
+                }
+                for names in by_inode.values() {
+                    let Some(used) = names.iter().filter_map(|(_, used, _)| *used).max() else { continue };
+                    let is_cut = names.iter().all(|(_, _, length)| length <= used);
+                    ensure!(is_cut, "{name} has more than {used} bytes in the file of {names:?}");
                 }
             }
             Ok(())
