@@ -16,6 +16,7 @@ use rustix::process::Signal;
 use tokio::sync::watch;
 
 use crate::caches::kernel_names::Caller;
+use crate::callers::read_proc_file;
 
 /// How often a waiting call checks its caller. Most calls end before the first check.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -129,21 +130,11 @@ pub(crate) async fn stop_if_killed<T>(part: impl Future<Output = T>) -> Option<T
 pub(crate) async fn wait_until_killed(caller: Caller) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
-        if tokio::task::spawn_blocking(move || is_killed(caller)).await.unwrap_or(false) {
+        // Reading `stat` instead would block while the caller closes its files in `execve`, which waits for the mount.
+        if read_proc_file(caller, "status").await.is_some_and(|status| shows_fatal_signal(&status)) {
             return;
         }
     }
-}
-
-fn is_killed(caller: Caller) -> bool {
-    // If `/proc` belongs to another pid namespace, the number means another process there.
-    let own = std::process::id().to_string();
-    let is_our_namespace =
-        std::fs::read_link("/proc/self").is_ok_and(|link| link.as_os_str() == own.as_str());
-    // Reading `stat` instead would block while the caller closes its files in `execve`, which waits for the mount.
-    is_our_namespace
-        && std::fs::read(format!("/proc/{}/status", caller.0))
-            .is_ok_and(|status| shows_fatal_signal(&String::from_utf8_lossy(&status)))
 }
 
 /// Whether a thread's `/proc/ID/status` shows that a signal is ending it.

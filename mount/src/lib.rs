@@ -7,6 +7,7 @@
 
 mod attributes;
 mod caches;
+mod callers;
 mod errno;
 mod fuse;
 #[cfg(test)]

@@ -289,8 +289,12 @@ impl KernelNames {
         let given = names.by_id.peek(&id).filter(|given| given.until > time);
         given.is_some_and(|given| names.by_name.peek(&given.hash()) == Some(&id))
     }
-    /// Whether a lookup may be part of a rename from a name that the found entry has lost.
-    pub(crate) fn has_moved(&self, lookup: &Lookup<'_>, entry: &Attributes) -> bool {
+    /// Whether the kernel may still use a name that the found entry has lost.
+    pub(crate) fn has_other_name(&self, lookup: &Lookup<'_>, entry: &Attributes) -> bool {
+        self.0.lock().other_name(NameHash::of(lookup.at), entry, lookup.began).is_some()
+    }
+    /// Whether a lookup likely belongs to a call that was refused once, so that another refusal would reach the program.
+    pub(crate) fn may_be_second_attempt(&self, lookup: &Lookup<'_>, entry: &Attributes) -> bool {
         let names = self.0.lock();
         let hash = NameHash::of(lookup.at);
         // While several threads follow a name that keeps changing, the mount can't tell which lookups are revalidations,
@@ -307,7 +311,7 @@ impl KernelNames {
             let asks_again = may_ask_again && last.unused == Some(hash) && last.until > lookup.began;
             asks_again || last.is_following_link(lookup, entry) || last.is_opening_again(lookup, entry)
         });
-        !is_only_read && !is_second_attempt && names.other_name(hash, entry, lookup.began).is_some()
+        is_only_read || is_second_attempt
     }
     /// Whether the calling thread, in its retry after `ESTALE`, has just found this same entry under another name. That happens
     /// if it renames a file that another host has meanwhile moved to the same target.

@@ -1,6 +1,6 @@
 //! Carries out the calls of the kernel on names and attributes. `tree` has the state that they share.
 //!
-//! May use: `attributes`, `caches`, `errno`, `groups`, `killed`, `open_files`, `options`, `unsaved_on_disk`.
+//! May use: `attributes`, `caches`, `callers`, `errno`, `groups`, `killed`, `open_files`, `options`, `unsaved_on_disk`.
 
 pub(crate) mod create;
 mod directory_delegations;

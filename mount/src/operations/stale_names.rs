@@ -1,6 +1,7 @@
 //! Answers `ESTALE` to calls that the kernel has made with an outdated name, so that it looks the path up again
 //! (see `caches/kernel_names.rs`).
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use fuser::{Errno, FileAttr};
@@ -11,14 +12,24 @@ use tokio::time::Instant;
 use super::tree::{KernelEntry, Tree, Validity};
 use crate::caches::kernel_names::{Caller, Lookup};
 use crate::caches::pinned_files::{Hold, try_hold};
+use crate::callers::{SystemCall, system_call_of};
 use crate::errno::{KernelResult, cause_of_refusal, is_not_found};
 
 /// How often a lookup starts again because the file was replaced before it could be pinned.
 const PIN_ATTEMPTS: u32 = 32;
 
-/// An id that no entry has: the last one of the group that has given out `id`.
-fn unused_id_in_group_of(id: EntryId) -> EntryId {
-    EntryId::from_raw(Group::of_id(id.raw()).ids().end - 1)
+/// No entry has one of this many last ids of its group. They are used in turn, so the two names of a rename get different ones.
+const UNUSED_IDS: u64 = 1 << 20;
+
+/// An id that no entry has, of the group that has given out `id`.
+fn next_unused_id_in_group_of(id: EntryId) -> EntryId {
+    static TURN: AtomicU64 = AtomicU64::new(0);
+    let turn = TURN.fetch_add(1, Ordering::Relaxed) % UNUSED_IDS;
+    EntryId::from_raw(Group::of_id(id.raw()).ids().end - 1 - turn)
+}
+
+fn is_unused_id(id: EntryId) -> bool {
+    id.raw() >= Group::of_id(id.raw()).ids().end - UNUSED_IDS
 }
 
 impl Tree {
@@ -65,25 +76,33 @@ impl Tree {
                 false
             }
             // If the kernel had both names of a file, it would report success for a rename from the old one to the new one,
-            // without asking the mount.
-            Ok(found) if self.kernel_names.has_moved(lookup, &found.entry) => {
+            // without asking the mount (decision 0119).
+            Ok(found) if self.kernel_names.has_other_name(lookup, &found.entry) => {
                 self.directory_cache().record_change(found.entry.id);
-                if self.kernel_names.may_be_target_of_repeated_rename(lookup, &found.entry) {
-                    return Ok(self.with_unused_id(found));
+                match system_call_of(caller).await {
+                    SystemCall::Other => false,
+                    // A directory or a symbolic link may be a step on the way to the renamed entry, and needs its real id.
+                    SystemCall::Rename if found.entry.is_file() => return Ok(self.with_unused_id(found)),
+                    _ if self.kernel_names.may_be_second_attempt(lookup, &found.entry) => false,
+                    _ if self.kernel_names.may_be_target_of_repeated_rename(lookup, &found.entry) => {
+                        return Ok(self.with_unused_id(found));
+                    }
+                    SystemCall::Rename | SystemCall::Unknown => {
+                        self.try_refuse_name(caller, at, is_revalidation)
+                    }
                 }
-                self.try_refuse_name(caller, at, is_revalidation)
             }
             Ok(_) | Err(_) => false,
         };
         if is_refused { Err(Errno::ESTALE) } else { found }
     }
-    /// Gives a found file an id that no entry has. This replaces `ESTALE` where the kernel may have used up its one retry.
+    /// Gives a found file an id that no entry has. Unlike `ESTALE`, this costs a rename none of its two attempts.
     ///
     /// In a rename, the kernel then sees two different inodes, and sends the rename, which the masters decide by the names.
     /// Any other call is a first attempt: it gets `ESTALE` when it uses the id, and its retry finds the real file.
     fn with_unused_id(&self, found: &KernelEntry) -> KernelEntry {
         let mut entry = found.entry.clone();
-        entry.id = unused_id_in_group_of(entry.id);
+        entry.id = next_unused_id_in_group_of(entry.id);
         let attributes = FileAttr { ino: self.view.inode(entry.id), ..found.attributes };
         KernelEntry { entry, attributes, validity: Validity::both(Duration::ZERO) }
     }
@@ -130,11 +149,9 @@ impl Tree {
     ) -> KernelResult<T> {
         self.kernel_names.record_use(caller);
         match result {
-            // The unused id always gets `ESTALE`, even twice in one call: before a `link`, the kernel asks for the file's
+            // An unused id always gets `ESTALE`, even twice in one call: before a `link`, the kernel asks for the file's
             // attributes, and ignores an error there.
-            Err(Errno::ENOENT)
-                if self.try_refuse_entry(caller, id, false) || id == unused_id_in_group_of(id) =>
-            {
+            Err(Errno::ENOENT) if self.try_refuse_entry(caller, id, false) || is_unused_id(id) => {
                 Err(Errno::ESTALE)
             }
             result => result,

@@ -18,7 +18,8 @@ fn entry(id: u64, kind: EntryKind) -> Attributes {
 /// Answers a lookup as the mount does. Returns how long the name is valid; `None` for `ESTALE`.
 fn look_up(names: &KernelNames, at: (EntryId, &str), found: &Attributes) -> Option<Duration> {
     let lookup = names.begin_lookup(THREAD, at);
-    if names.has_moved(&lookup, found) && names.try_refuse(THREAD, at, lookup.revalidated.is_some()) {
+    let is_doubtful = names.has_other_name(&lookup, found) && !names.may_be_second_attempt(&lookup, found);
+    if is_doubtful && names.try_refuse(THREAD, at, lookup.revalidated.is_some()) {
         names.remove(at);
         return None;
     }
@@ -111,7 +112,8 @@ async fn hard_links_and_forgotten_names_are_no_moves() {
     assert_eq!([OLD, NEW].map(|at| look_up(&names, at, &file)), [Some(FRESH); 2]);
     file.change += 1;
     names.forget(file.id, 1);
-    assert!(names.has_moved(&names.begin_lookup(THREAD, OLD), &file));
+    let lookup = names.begin_lookup(THREAD, OLD);
+    assert!(names.has_other_name(&lookup, &file) && !names.may_be_second_attempt(&lookup, &file));
     names.forget(file.id, 1);
     assert_eq!(look_up(&names, OLD, &file), Some(FRESH));
 }

@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime};
 use gfs_client::fs::{Changes, Gfs};
 use gfs_tests::{Cluster, Mounted, Need, Shape, TIMEOUT, eventually, require};
 use rustix::fs::{Mode, OFlags, RawDir, XattrFlags};
+use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
 
 use crate::printed;
 
@@ -39,6 +40,15 @@ impl Hosts {
         let two = Mounted::new(&cluster, "two", &flags).unwrap();
         Self { one, two, fs: cluster.connect().await.unwrap(), _cluster: cluster }
     }
+}
+
+/// Runs a test twice: with mounts that can see the system calls of this process, and with mounts that have to guess them. A plain
+/// user's mounts are the same both times.
+async fn with_and_without_tracing(test: impl AsyncFn()) {
+    test().await;
+    // This affects only the programs that this thread starts.
+    remove_capability_from_bounding_set(CapabilitySet::SYS_PTRACE).ok();
+    test().await;
 }
 
 fn replace(path: &Path, content: impl AsRef<[u8]>) {
@@ -74,6 +84,10 @@ async fn listing_has_each_lasting_name_once_despite_deletions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn of_two_renames_of_one_entry_one_succeeds() {
     require!(Need::Fuse);
+    with_and_without_tracing(rename_on_both_hosts).await;
+}
+
+async fn rename_on_both_hosts() {
     let hosts = Hosts::start(false).await;
     for case in ["plain", "target seen", "target listed", "target replaced", "linked", "directory", "symlink"]
     {
@@ -109,6 +123,10 @@ async fn of_two_renames_of_one_entry_one_succeeds() {
 #[tokio::test(flavor = "multi_thread")]
 async fn race_for_a_file_that_was_just_renamed_has_one_winner() {
     require!(Need::Fuse);
+    with_and_without_tracing(race_for_renamed_files).await;
+}
+
+async fn race_for_renamed_files() {
     let hosts = Hosts::start(false).await;
     hosts.fs.create_dir("/cur").await.unwrap();
     for round in 0..200 {
@@ -136,6 +154,10 @@ type Call = fn(&Path) -> io::Result<()>;
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_reach_a_file_that_is_renamed_twice() {
     require!(Need::Fuse);
+    with_and_without_tracing(use_files_that_are_renamed_twice).await;
+}
+
+async fn use_files_that_are_renamed_twice() {
     let calls: [Call; 9] = [
         |path| {
             fs::metadata(path).map(|found| assert!(found.ino() < 1 << 40, "the inode number is a real one"))
@@ -253,8 +275,12 @@ async fn open_directory_stays_the_same_when_it_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn name_that_is_replaced_all_the_time_can_be_read() {
-    const ROUNDS: usize = 25;
     require!(Need::Fuse);
+    with_and_without_tracing(read_a_name_that_is_replaced).await;
+}
+
+async fn read_a_name_that_is_replaced() {
+    const ROUNDS: usize = 25;
     for closed in [false, true] {
         let hosts = Hosts::start(closed).await;
         let (here, there) = (hosts.one.point(), hosts.two.point());
@@ -284,6 +310,42 @@ async fn name_that_is_replaced_all_the_time_can_be_read() {
             published.unwrap();
         });
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_hosts_replace_one_file_while_it_is_read() {
+    const ROUNDS: usize = 500;
+    // Root's mounts can see the system calls of all programs.
+    require!(Need::Root, Need::Fuse);
+    let hosts = Hosts::start(false).await;
+    hosts.fs.write("/file", "first").await.unwrap();
+    let is_over = AtomicBool::new(false);
+    let read = |point: &Path, lists: bool| {
+        while !is_over.load(Ordering::Relaxed) {
+            assert!(!lists || names_in(point).unwrap().contains(&"file".to_owned()));
+            fs::metadata(point.join("file")).unwrap();
+            assert!(!fs::read(point.join("file")).unwrap().is_empty());
+        }
+    };
+    let publish = |point: &Path, host: &str| {
+        for round in 0..ROUNDS {
+            let new = point.join(format!("{host}-{round}"));
+            fs::write(&new, host).unwrap();
+            fs::rename(&new, point.join("file")).unwrap();
+        }
+    };
+    std::thread::scope(|scope| {
+        let writers = [(hosts.one.point(), "one"), (hosts.two.point(), "two")].map(|(point, host)| {
+            for lists in [false, true] {
+                scope.spawn(move || read(point, lists));
+            }
+            scope.spawn(move || publish(point, host))
+        });
+        let published = writers.map(|writer| writer.join());
+        is_over.store(true, Ordering::Relaxed);
+        published.into_iter().for_each(Result::unwrap);
+    });
+    assert_eq!(hosts.fs.list("/").await.unwrap().len(), 1, "each rename has reached the masters");
 }
 
 #[tokio::test(flavor = "multi_thread")]
