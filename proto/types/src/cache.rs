@@ -6,14 +6,16 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::hash::Hash;
 
+use foldhash::fast::RandomState;
 use lru::LruCache;
 
 /// Holds at most `LIMIT` entries, and takes memory only for those that it has.
-pub struct BoundedCache<K, V, const LIMIT: usize>(LruCache<K, V>);
+// Not the standard hash function: a master asks its cache dozens of times for each command. The limit bounds what collisions can cost.
+pub struct BoundedCache<K, V, const LIMIT: usize>(LruCache<K, V, RandomState>);
 
 impl<K: Hash + Eq, V, const LIMIT: usize> Default for BoundedCache<K, V, LIMIT> {
     fn default() -> Self {
-        Self(LruCache::unbounded())
+        Self(LruCache::unbounded_with_hasher(RandomState::default()))
     }
 }
 

@@ -213,14 +213,17 @@ fn db_options(workers: &Workers) -> Options {
     options
 }
 
-fn table_options(cache: &Cache, compaction: Compaction) -> Options {
+fn table_options(cache: &Cache, compaction: Compaction) -> io::Result<Options> {
     let mut block = BlockBasedOptions::default();
     block.set_block_cache(cache);
     block.set_bloom_filter(10.0, false);
     // Keep indexes and filters in the cache, so that the cache size also limits their memory.
     block.set_cache_index_and_filter_blocks(true);
     block.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    let mut options = Options::default();
+    // A write has its rows in order, so the search for each row's place begins at the row before. The `rocksdb` crate has no
+    // method for this option.
+    let hint = "memtable_insert_with_hint_prefix_extractor=rocksdb.CappedPrefix.0";
+    let mut options = Options::default().get_options_from_string(hint).map_err(io::Error::other)?;
     options.set_block_based_table_factory(&block);
     options.set_compression_type(DBCompressionType::Lz4);
     set_write_buffer(&mut options, usize::MAX);
@@ -228,18 +231,18 @@ fn table_options(cache: &Cache, compaction: Compaction) -> Options {
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(0.05);
     options.set_disable_auto_compactions(compaction == Compaction::AtCheckpoints);
-    options
+    Ok(options)
 }
 
-fn family_options(name: &str, cache: &Cache, compaction: Compaction) -> Options {
-    let mut options = table_options(cache, compaction);
+fn family_options(name: &str, cache: &Cache, compaction: Compaction) -> io::Result<Options> {
+    let mut options = table_options(cache, compaction)?;
     if name == Table::Trash.name() {
         set_write_buffer(&mut options, TRASH_BUFFER_BYTES);
     }
     if STEPPED_OVER.map(Table::name).contains(&name) {
         options.add_compact_on_deletion_collector_factory(WINDOW_ROWS, REMOVALS_MAX, 0.0);
     }
-    options
+    Ok(options)
 }
 
 /// `open` must be [`Open::Existing`] for a directory with a state. RocksDB takes a file that it can't reach for a missing
@@ -248,8 +251,8 @@ fn open_db(path: &Path, open: Open, cache: &Cache, workers: &Workers) -> io::Res
     let mut options = db_options(workers);
     options.create_if_missing(open == Open::Create);
     let compaction = Compaction::for_workers(workers);
-    let family = |name| ColumnFamilyDescriptor::new(name, family_options(name, cache, compaction));
-    let families = column_family_names().map(family);
+    let family = |name| Ok(ColumnFamilyDescriptor::new(name, family_options(name, cache, compaction)?));
+    let families = column_family_names().map(family).collect::<io::Result<Vec<_>>>()?;
     let db = DB::open_cf_descriptors(&options, path, families).map_err(io::Error::other)?;
     if compaction == Compaction::Automatic {
         let most = READ_REMOVALS_MAX.to_string();

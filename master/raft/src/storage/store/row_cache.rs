@@ -30,7 +30,9 @@ impl RowCache {
             return value.clone();
         }
         let value = read();
-        if key.len() + value.as_ref().map_or(0, Vec::len) <= ROW_BYTES_MAX {
+        // Each create finds another name missing, which would only push out the names of the directories on its path.
+        let is_missing_name = table == Table::Name && value.is_none();
+        if !is_missing_name && key.len() + value.as_ref().map_or(0, Vec::len) <= ROW_BYTES_MAX {
             rows.insert(key.into(), value.clone());
         }
         value
@@ -94,9 +96,17 @@ mod tests {
     #[test]
     fn row_is_read_once_and_the_cache_is_bounded() {
         let mut cache = RowCache::default();
-        assert_eq!(cache.row(Table::Name, b"a", || None), None);
-        assert_eq!(cache.row(Table::Name, b"a", || panic!("read again")), None);
-        (0..3 * ROWS_MAX).for_each(|key| drop(cache.row(Table::Name, &key.to_be_bytes(), || None)));
-        assert!(cache.0[Table::Name as usize].len() <= ROWS_MAX);
+        assert_eq!(cache.row(Table::Entry, b"a", || None), None);
+        assert_eq!(cache.row(Table::Entry, b"a", || panic!("read again")), None);
+        (0..3 * ROWS_MAX).for_each(|key| drop(cache.row(Table::Entry, &key.to_be_bytes(), || None)));
+        assert!(cache.0[Table::Entry as usize].len() <= ROWS_MAX);
+    }
+
+    #[test]
+    fn missing_names_push_out_no_existing_one() {
+        let mut cache = RowCache::default();
+        cache.row(Table::Name, b"a", || Some(vec![1]));
+        (0..ROWS_MAX).for_each(|key| drop(cache.row(Table::Name, &key.to_be_bytes(), || None)));
+        assert_eq!(cache.row(Table::Name, b"a", || None), Some(vec![1]));
     }
 }
