@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::caches::kernel_names::Caller;
 
-/// The numbers of `rename`, `renameat` and `renameat2`. Empty on processors whose numbers are not listed here.
+/// The system call numbers of `rename`, `renameat` and `renameat2`. AArch64 has no `rename`. Empty on other architectures.
 const RENAMES: &[i64] = cfg_select! {
     target_arch = "x86_64" => &[82, 264, 316],
     target_arch = "aarch64" => &[38, 276],
@@ -21,7 +21,7 @@ const ASLEEP_CHECK_EVERY: Duration = Duration::from_millis(1);
 pub(crate) enum SystemCall {
     Rename,
     Other,
-    /// The mount may not trace the thread, can't see it, or doesn't know its numbering of system calls.
+    /// The mount lacks the `ptrace` permission for the thread, can't see it in `/proc`, or doesn't know its system call numbers.
     Unknown,
 }
 
@@ -54,7 +54,8 @@ fn parse_system_call(line: &str) -> Option<SystemCall> {
     let mut fields = line.split_whitespace();
     let number: i64 = fields.next()?.parse().ok()?;
     let stack = u64::from_str_radix(fields.nth(6)?.strip_prefix("0x")?, 16).ok()?;
-    // 32-bit programs number their calls differently. Threads of the kernel, as of io_uring or NFS, show no stack and a wrong call.
+    // A stack pointer below 4 GiB means that the number can't be trusted. 32-bit programs number their system calls differently,
+    // and kernel threads, such as the workers of io_uring and NFS, show a stack pointer of 0 and a meaningless number.
     let is_native = stack > u32::MAX.into() && !RENAMES.is_empty();
     is_native.then_some(if RENAMES.contains(&number) { SystemCall::Rename } else { SystemCall::Other })
 }

@@ -293,7 +293,7 @@ impl KernelNames {
     pub(crate) fn has_other_name(&self, lookup: &Lookup<'_>, entry: &Attributes) -> bool {
         self.0.lock().other_name(NameHash::of(lookup.at), entry, lookup.began).is_some()
     }
-    /// Whether a lookup likely belongs to a call that was refused once, so that another refusal would reach the program.
+    /// Whether a lookup may belong to the kernel's retry after `ESTALE`. The program would see a second `ESTALE` as an error.
     pub(crate) fn may_be_second_attempt(&self, lookup: &Lookup<'_>, entry: &Attributes) -> bool {
         let names = self.0.lock();
         let hash = NameHash::of(lookup.at);

@@ -10,7 +10,8 @@ use foldhash::fast::RandomState;
 use lru::LruCache;
 
 /// Holds at most `LIMIT` entries, and takes memory only for those that it has.
-// Not the standard hash function: a master asks its cache dozens of times for each command. The limit bounds what collisions can cost.
+// foldhash is faster than the standard hasher, and masters use this cache for every row that a command reads. `LIMIT` bounds the
+// cost of hash collisions.
 pub struct BoundedCache<K, V, const LIMIT: usize>(LruCache<K, V, RandomState>);
 
 impl<K: Hash + Eq, V, const LIMIT: usize> Default for BoundedCache<K, V, LIMIT> {

@@ -220,8 +220,8 @@ fn table_options(cache: &Cache, compaction: Compaction) -> io::Result<Options> {
     // Keep indexes and filters in the cache, so that the cache size also limits their memory.
     block.set_cache_index_and_filter_blocks(true);
     block.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    // A write has its rows in order, so the search for each row's place begins at the row before. The `rocksdb` crate has no
-    // method for this option.
+    // The rows of a write batch are sorted, so let each insert into the memtable search from the position of the previous one.
+    // The empty prefix gives each table a single hint. The `rocksdb` crate has no method for this option.
     let hint = "memtable_insert_with_hint_prefix_extractor=rocksdb.CappedPrefix.0";
     let mut options = Options::default().get_options_from_string(hint).map_err(io::Error::other)?;
     options.set_block_based_table_factory(&block);

@@ -46,7 +46,7 @@ impl Hosts {
 /// user's mounts are the same both times.
 async fn with_and_without_tracing(test: impl AsyncFn()) {
     test().await;
-    // This affects only the programs that this thread starts.
+    // Mounts that this thread starts from now on lack the capability. Other tests are not affected.
     remove_capability_from_bounding_set(CapabilitySet::SYS_PTRACE).ok();
     test().await;
 }

@@ -30,7 +30,7 @@ impl RowCache {
             return value.clone();
         }
         let value = read();
-        // Each create finds another name missing, which would only push out the names of the directories on its path.
+        // Each create looks up a new name that doesn't exist yet. Caching these misses would evict the names of directories.
         let is_missing_name = table == Table::Name && value.is_none();
         if !is_missing_name && key.len() + value.as_ref().map_or(0, Vec::len) <= ROW_BYTES_MAX {
             rows.insert(key.into(), value.clone());
