@@ -38,7 +38,11 @@
 /// - 25: no new tags. Snapshots keep hard links and raise the goals of their chunks, and large ones follow renames. `ReplaceLost`
 ///   spares chunks that were granted since the restore. Each restore skips ids of chunkservers. Each skip of ids has its
 ///   own range of handles
-pub const LEVEL: u32 = 25;
+/// - 26: no new tags. Chunkservers fill holes without their log, and new shards have XXH3 hashes
+pub const LEVEL: u32 = 26;
+
+/// From this cluster version on, chunkservers store what older ones could not recover or read: see the list above.
+pub const DATA_PATH_LEVEL: u32 = 26;
 
 /// From this cluster version on, a snapshot keeps hard links and raises the goals of its chunks, and a large one finds its source
 /// and its target's directory by their ids. For a large one, the version at its beginning counts.
