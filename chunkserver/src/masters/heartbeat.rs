@@ -527,6 +527,9 @@ impl MasterConnection {
         if reply.allows_links && self.volume.is_none() {
             server.store.allow_links();
         }
+        if reply.allows_fills && self.volume.is_none() {
+            server.store.allow_fills();
+        }
         let groups = &self.info.groups;
         if let Some(volume) = &self.volume {
             if reply.leader || reply.access.is_some() {

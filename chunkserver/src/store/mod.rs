@@ -213,6 +213,11 @@ impl Store {
         Ok(())
     }
 
+    /// Lets writes into holes bypass the log from now on. An older release would not clear what a crash has left of them.
+    pub fn allow_fills(&self) {
+        self.inner.disks.iter().for_each(|disk| disk.allows_fills.store(true, Ordering::Relaxed));
+    }
+
     pub fn disks(&self) -> Vec<DiskSpaceReport> {
         let disks = self.inner.disks.iter().map(|disk| disk.space_report());
         disks.chain(self.inner.lost.iter().cloned()).collect()

@@ -28,6 +28,7 @@ mod duplicate_replicas;
 mod early_syncs;
 mod failed_syncs;
 mod full_log;
+mod holes;
 mod idle_chunks;
 mod life_cycle;
 mod packs;

@@ -224,7 +224,7 @@ impl ObjectStore {
             let file = self.fs.file_from_attributes(&made).map_err(to_s3_error)?;
             // Concurrent uploads must see each other's bytes when they check a quota.
             let report =
-                if staging.has_quota() { LengthReport::AfterWriting } else { LengthReport::WithRename };
+                if staging.has_quota() { LengthReport::AfterWriting } else { LengthReport::ByCaller };
             let hashed = write_body_to_file(&file, 0, body, &self.memory, report).await?;
             let length = hashed.length;
             self.check_quotas(&staging, Some(made.id), length).await?;

@@ -42,8 +42,8 @@ pub(crate) async fn read_body_into_memory(mut body: UploadBody) -> S3Result<(Byt
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LengthReport {
     AfterWriting,
-    /// The caller passes the length when it renames the file, which saves a commit.
-    WithRename,
+    /// For example when it renames the file, which saves a commit.
+    ByCaller,
 }
 
 pub(crate) async fn write_body_to_file(
@@ -95,7 +95,7 @@ pub(crate) async fn write_body_to_file(
     }
     let stored = match report {
         LengthReport::AfterWriting => writer.finish().await.map(drop),
-        LengthReport::WithRename => writer.flush_data().await,
+        LengthReport::ByCaller => writer.flush_data().await,
     };
     stored.map_err(to_s3_error)?;
     body.hasher.finish_and_verify()

@@ -8,6 +8,7 @@ use gfs_proto::work::Workers;
 
 use crate::store::disk::chunk::Chunk;
 use crate::store::disk::chunk_table::Slot;
+use crate::store::disk::holes::Holes;
 use crate::store::disk::state::{ChunksByHandle, Disk, put_back};
 use crate::store::formats::records::{TableEntry, TableHeader};
 use crate::store::formats::table::{TEMPORARY, TableWriter, Tables};
@@ -146,6 +147,8 @@ fn sync_and_make_entry(disk: &Disk, chunk: &Chunk) -> Result<TableEntry> {
         return Ok(TableEntry { handle: chunk.handle, as_of: state.last_sequence, meta: None });
     }
     disk.await_log_and_write_overlays(chunk, &mut state)?;
+    // Guard hole_older_than_table: a recovery that begins with this entry doesn't know the holes.
+    state.holes = Holes::default();
     let as_of = state.last_sequence;
     let mut meta = state.meta.clone();
     let mut state = disk.sync_file(chunk, state)?;

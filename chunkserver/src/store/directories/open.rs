@@ -419,6 +419,7 @@ fn start_disk(
         failure,
         is_read_only: directory.why_read_only.is_some(),
         wants_probe: AtomicBool::new(false),
+        allows_fills: AtomicBool::new(false),
         hangs: AtomicBool::new(false),
         is_given_up: AtomicBool::new(false),
         quick: AdaptiveDiskCalls::default(),

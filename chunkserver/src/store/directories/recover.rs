@@ -360,7 +360,7 @@ impl Recovery<'_> {
             return chunk.cut_and_sync(None, self.has_links, survived);
         }
         let path = chunk_directory(self.directory).join(chunk_file_name(handle, chunk.meta.generation));
-        let is_needed = chunk.touched || !chunk.pending.is_empty();
+        let is_needed = chunk.touched || !chunk.pending.is_empty() || !chunk.holes.is_empty();
         let unneeded = if is_needed { None } else { self.open_chunk_file(&path)? };
         let recover = || {
             let file = if is_needed { Some(self.open_needed_file(&path, Open::Existing)?) } else { unneeded };

@@ -8,6 +8,7 @@ use gfs_proto::size::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 
 use crate::store::disk::chunk::State;
 use crate::store::disk::chunk_table::PAGE_CHUNKS;
+use crate::store::disk::holes::Holes;
 use crate::store::disk::idle_chunk::IdleChunk;
 use crate::store::files::File;
 use crate::store::formats::checksums;
@@ -32,6 +33,8 @@ pub(super) struct ReplayedChunk {
     pub(super) meta: Meta,
     as_of: u64,
     pub(super) pending: Vec<Change>,
+    /// Those of `meta`. Changes that were lost may have written to them.
+    pub(super) holes: Holes,
     has_unsynced_acks: bool,
     /// Log records whose data may be missing in the file.
     pub(super) logged: Vec<u64>,
@@ -224,15 +227,20 @@ impl ReplayedChunk {
         if change.in_file || !self.pending.is_empty() {
             self.pending.push(change);
         } else {
-            self.meta.apply(&change);
+            self.apply(&change);
         }
         Some(())
     }
 
+    fn apply(&mut self, change: &Change) {
+        self.holes.apply(change, self.meta.content.length);
+        self.meta.apply(change);
+    }
+
     fn replay_sync(&mut self, through: Serial, promised: bool) {
         let proven = self.pending.partition_point(|change| change.serial <= through);
-        for change in self.pending.drain(..proven) {
-            self.meta.apply(&change);
+        for change in self.pending.drain(..proven).collect::<Vec<_>>() {
+            self.apply(&change);
         }
         self.has_unsynced_acks = promised;
     }
@@ -248,10 +256,10 @@ impl ReplayedChunk {
         let pending = self.pending.clone();
         self.touched |= !pending.is_empty() && file.is_some();
         let mut lost = 0;
-        let mut kept = self.meta.clone();
+        let mut kept = Self { meta: self.meta.clone(), holes: self.holes.clone(), ..Self::default() };
         pending.iter().for_each(|change| kept.apply(change));
-        if pending.is_empty() || Self::verify_and_rewrite_blocks(&kept, &pending, file)? {
-            self.meta = kept;
+        if pending.is_empty() || kept.verify_and_rewrite_blocks(&pending, file)? {
+            (self.meta, self.holes) = (kept.meta, kept.holes);
         } else {
             // Check the changes one by one, each on a copy of the chunk's metadata. The copy leaves out the request
             // ids: there may be many, and checking blocks doesn't need them.
@@ -261,13 +269,14 @@ impl ReplayedChunk {
                 ..Content::default()
             };
             for (index, change) in pending.iter().enumerate() {
-                let mut next = Meta { content: bare(&self.meta.content), ..Meta::default() };
+                let meta = Meta { content: bare(&self.meta.content), ..Meta::default() };
+                let mut next = Self { meta, holes: self.holes.clone(), ..Self::default() };
                 next.apply(change);
-                if !Self::verify_and_rewrite_blocks(&next, std::slice::from_ref(change), file)? {
+                if !next.verify_and_rewrite_blocks(std::slice::from_ref(change), file)? {
                     lost = pending.len() - index;
                     break;
                 }
-                self.meta.apply(change);
+                self.apply(change);
             }
             tracing::info!(%handle, lost, "dropping mutations lost from the page cache: none was acknowledged as synced");
         }
@@ -300,7 +309,7 @@ impl ReplayedChunk {
         self.meta.commit_mark = self.meta.commit_mark.filter(|mark| complete && *mark <= content.serial);
     }
 
-    /// Cuts the file to the content's length, and syncs it.
+    /// Cuts the file to the content's length, clears its holes, and syncs it.
     pub(super) fn cut_and_sync(
         &mut self,
         file: Option<&dyn File>,
@@ -318,6 +327,12 @@ impl ReplayedChunk {
                     file.set_len(length)?;
                     self.touched = true;
                 }
+                if !self.holes.is_empty() {
+                    self.meta.partial |= survived.lacks_record && self.holes.have_data_in(file)?;
+                    // Guard torn_fill_kept: a change that was lost may have left bytes there.
+                    self.holes.clear_in(file)?;
+                    self.touched = true;
+                }
                 // The file is too short: mark the replica as corrupt now, before a reader or the scrubber finds out.
                 self.meta.corrupt |= found < length;
                 if self.touched {
@@ -329,17 +344,15 @@ impl ReplayedChunk {
         Ok(())
     }
 
-    /// Whether the blocks that these changes touch match their checksums in `meta`. Matching blocks are
+    /// Whether the blocks that these changes touch match their checksums, except for holes. Matching blocks are
     /// written again: after a failed sync the page cache still has them, but the next sync does not write
     /// them to the disk (trap T32). Rewriting equal bytes can't damage what is on the disk.
-    fn verify_and_rewrite_blocks(
-        meta: &Meta,
-        changes: &[Change],
-        file: Option<&dyn File>,
-    ) -> io::Result<bool> {
+    fn verify_and_rewrite_blocks(&self, changes: &[Change], file: Option<&dyn File>) -> io::Result<bool> {
+        let meta = &self.meta;
         let touched: BTreeSet<u32> = changes
             .iter()
             .flat_map(|change| (change.first_block..).zip(&change.crcs).map(|(block, _)| block))
+            .filter(|block| !self.holes.contains(*block))
             .collect();
         let mut buffer = vec![0; BLOCK_BYTES as usize];
         for index in touched {
@@ -350,8 +363,7 @@ impl ReplayedChunk {
             if read < bytes.len() || crc32fast::hash(bytes) != *crc {
                 return Ok(false);
             }
-            // Don't rewrite a block of zeros, except the last one: it may be a hole, and filling it needs disk
-            // space.
+            // Don't rewrite a block of zeros, except the last one: it may take no disk space yet.
             let is_last = checksums::start_of(index) + checksums::block_length(index, meta.content.length)
                 == meta.content.length;
             if is_last || bytes.iter().any(|byte| *byte != 0) {

@@ -12,6 +12,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
 use gfs_proto::net::blocking;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::store::disk::holes::Holes;
 use crate::store::disk::sharing::Sharing;
 use crate::store::files::{File, Files};
 use crate::store::formats::checksums;
@@ -74,6 +75,8 @@ pub(crate) struct State {
     /// directory is synced up to this number.
     pub(crate) name_change: u64,
     pub(crate) overlays: VecDeque<Overlay>,
+    /// Only those made since the last table entry or `Record::Full`: a recovery replays no earlier change.
+    pub(crate) holes: Holes,
     pub(crate) lent_blocks: LentBlocks,
     pub(crate) sharing: Sharing,
     /// The replica has changed since its space was measured, and the disk knows that.

@@ -11,6 +11,7 @@ pub(crate) mod free_space;
 pub(crate) mod gradual_free;
 pub(crate) mod hanging;
 pub(crate) mod health;
+pub(crate) mod holes;
 pub(crate) mod idle_chunk;
 pub(crate) mod open_files;
 pub(crate) mod pack;

@@ -16,6 +16,7 @@ use super::damage::DamagedReplicas;
 use super::free_space::Reservation;
 use super::gradual_free::FreeQueue;
 use super::health::Health;
+use super::holes::Holes;
 use super::open_files::OpenFiles;
 use super::pack::Packs;
 use super::watched_files::DiskCalls;
@@ -65,6 +66,8 @@ pub(crate) struct Disk {
     pub(crate) damaged: DamagedReplicas,
     /// Set by an error of the device on the way to a write. The keeper then writes to the log, which stops a dead disk.
     pub(crate) wants_probe: AtomicBool,
+    /// Whether writes into [`Holes`] may bypass the log.
+    pub(crate) allows_fills: AtomicBool,
     /// The space at the last measurement, or why that has failed.
     pub(crate) last_space: Mutex<Result<Space, String>>,
     /// Whether the disk hangs: it completes no reads or writes although calls are waiting for it. Set in
@@ -201,6 +204,9 @@ impl Disk {
         let sequence = self.log.append(permit, record.encode(), options);
         assert!(sequence > state.last_sequence, "a replay relies on the order of a chunk's records");
         state.last_sequence = sequence;
+        if matches!(record, Record::Full { .. }) {
+            state.holes = Holes::default();
+        }
         self.footprints.note_change(chunk.handle, state);
         sequence
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use crc32fast::Hasher;
 use gfs_proto::size::BLOCK_BYTES;
 
-static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
+pub(crate) static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 
 pub(crate) fn block_of(offset: u32) -> u32 {
     offset / BLOCK_BYTES

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | extends the chunk, synced, at most 64 KiB, all earlier mutations proven | the file's page cache and the log | the log is synced |
 //! | extends the chunk, otherwise | the file | the file is synced, and then the log |
+//! | fills more than one whole block of a hole, synced or deferred | the file | the file is synced, and then the log |
 //! | overwrites existing bytes | the log, then the file (bytes past the old end go to the file at once, too) | the log is synced |
 //!
 //! This code runs on threads of the async runtime. It moves other tasks off the thread ([`blocking`]) only
@@ -16,6 +17,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use gfs_proto::fault;
@@ -26,6 +28,7 @@ use gfs_proto::size::BLOCK_BYTES;
 use super::read::{self, ReadFrom};
 use crate::store::disk::chunk::{Chunk, Overlay, State};
 use crate::store::disk::early_sync::EarlySync;
+use crate::store::disk::holes::{Holes, clear_blocks};
 use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES};
 use crate::store::formats::checksums;
 use crate::store::formats::records::{Change, Record};
@@ -48,21 +51,29 @@ enum WritePath {
     Logged,
     /// The bytes go only to the file, which has to be synced to make them durable.
     Direct,
+    /// Like `Direct`, into a hole.
+    Fill,
     /// The bytes go to the log, and to the file later.
     Overwrite,
+}
+
+impl WritePath {
+    fn is_only_in_file(self) -> bool {
+        matches!(self, Self::Direct | Self::Fill)
+    }
 }
 
 pub(crate) fn apply(disk: &Arc<Disk>, chunk: &Arc<Chunk>, mutation: &Mutation) -> Result<Ticket> {
     disk.check_writable()?;
     let limit = disk.options.chunk_bytes_max.raw();
-    let mut path = choose_write_path(&chunk.lock(), mutation);
+    let mut path = choose_write_path(disk, chunk, &chunk.lock(), mutation);
     loop {
         // Reserve log space before locking the chunk. If the chunk changes meanwhile, the mutation may need
         // more log space: then reserve again.
         let mut permit = disk.log.reserve(log_bytes_needed(disk, mutation, path))?;
         let mut state = chunk.lock();
-        let now = choose_write_path(&state, mutation);
-        if now != path && now != WritePath::Direct {
+        let now = choose_write_path(disk, chunk, &state, mutation);
+        if now != path && !now.is_only_in_file() {
             path = now;
             continue;
         }
@@ -81,16 +92,16 @@ pub(crate) fn apply(disk: &Arc<Disk>, chunk: &Arc<Chunk>, mutation: &Mutation) -
         }
         return match now {
             WritePath::Overwrite => apply_overwrite(disk, chunk, &mut state, &mut permit, mutation),
-            WritePath::Logged | WritePath::Direct => {
-                apply_extension(disk, chunk, &mut state, &mut permit, mutation, now)
+            WritePath::Logged | WritePath::Direct | WritePath::Fill => {
+                apply_without_overwriting(disk, chunk, &mut state, &mut permit, mutation, now)
             }
         };
     }
 }
 
-fn choose_write_path(state: &State, mutation: &Mutation) -> WritePath {
+fn choose_write_path(disk: &Disk, chunk: &Chunk, state: &State, mutation: &Mutation) -> WritePath {
     if offset_of(state, mutation) < state.length() {
-        WritePath::Overwrite
+        if is_fill(disk, chunk, state, mutation) { WritePath::Fill } else { WritePath::Overwrite }
     } else if durability_of(mutation) == Durability::Synced
         && !state.unsynced
         && mutation.data.len() <= LOGGED_BYTES_MAX
@@ -101,12 +112,29 @@ fn choose_write_path(state: &State, mutation: &Mutation) -> WritePath {
     }
 }
 
+/// A shorter write needs one sync instead of two if it is logged. A replicated one must survive a power cut, as overwrites do.
+fn is_fill(disk: &Disk, chunk: &Chunk, state: &State, mutation: &Mutation) -> bool {
+    let Mutation { offset, ref data, durability, .. } = *mutation;
+    let is_suitable = disk.allows_fills.load(Ordering::Relaxed)
+        && durability != Durability::Replicated
+        && data.len() > LOGGED_BYTES_MAX
+        && data.len().is_multiple_of(BLOCK_BYTES as usize)
+        && offset.is_multiple_of(BLOCK_BYTES);
+    let length = u32::try_from(data.len()).ok().filter(|length| *length <= state.length() - offset);
+    let Some(length) = length.filter(|_| is_suitable) else { return false };
+    let blocks = checksums::blocks_in(offset, length);
+    // Guard sent_and_overwritten: the zeros may be on their way to a reader.
+    blocks.clone().all(|block| state.holes.contains(block))
+        && !state.lent_blocks.overlaps(&blocks)
+        && !disk.damaged.of(chunk.handle).overlaps(blocks)
+}
+
 fn durability_of(mutation: &Mutation) -> Durability {
     if mutation.kind == MutationKind::Sync { Durability::Synced } else { mutation.durability }
 }
 
 fn log_bytes_needed(disk: &Disk, mutation: &Mutation, path: WritePath) -> usize {
-    let data = if path == WritePath::Direct { 0 } else { mutation.data.len() };
+    let data = if path.is_only_in_file() { 0 } else { mutation.data.len() };
     // Assume a checksum for every block of a chunk: a record lists those of all changed blocks, including a hole
     // before the data. Also leave room for the extra record of a file sync, which an overwrite may need first.
     let blocks = disk.options.chunk_bytes_max.raw() / BLOCK_BYTES;
@@ -192,8 +220,8 @@ fn build_change_record(chunk: &Chunk, state: &State, mutation: &Mutation) -> Cha
     }
 }
 
-/// Applies a mutation that adds bytes at the end, or changes only metadata.
-fn apply_extension(
+/// Applies a mutation that adds bytes at the end, fills a hole, or changes only metadata.
+fn apply_without_overwriting(
     disk: &Arc<Disk>,
     chunk: &Arc<Chunk>,
     state: &mut State,
@@ -202,32 +230,15 @@ fn apply_extension(
     path: WritePath,
 ) -> Result<Ticket> {
     let mut change = build_change_record(chunk, state, mutation);
-    if !mutation.data.is_empty() {
-        check_last_block(disk, chunk, state)?;
-        disk.reserve_space(mutation.data.len() as u64)?;
-        let length = state.length();
-        let hole = change.offset - length;
-        let has_crcs = mutation.block_crcs.len() == mutation.data.len().div_ceil(BLOCK_BYTES as usize);
-        (change.first_block, change.crcs) = if has_crcs && hole == 0 && length.is_multiple_of(BLOCK_BYTES) {
-            // The sender's checksums also reveal damage to the bytes while they waited in memory.
-            (checksums::block_of(length), mutation.block_crcs.clone())
-        } else {
-            checksums::crcs_after_append(&state.meta.content.block_crcs, length, hole, &mutation.data)
-        };
-        write_past_end(disk, chunk, state, change.offset, &mutation.data)?;
-        fault::at("store::apply::file_written");
-        let early_sync = (mutation.durability == Durability::Deferred)
-            .then(|| disk.work.early_syncs.lock().record_write(chunk.handle, mutation.data.len()));
-        match early_sync {
-            Some(EarlySync::Now) => disk.work.queue_early_sync(chunk.clone()),
-            Some(EarlySync::Later) => {}
-            Some(EarlySync::NotAlone) | None => start_writeback(disk, chunk, state, change.chunk_length),
-        }
+    if path == WritePath::Fill {
+        fill_hole(disk, chunk, state, mutation, &mut change)?;
+    } else if !mutation.data.is_empty() {
+        extend_file(disk, chunk, state, mutation, &mut change)?;
     }
     let completion = Completion::default();
     let ticket = Ticket::new(change.offset, change.chunk_length, completion.clone());
     let durability = durability_of(mutation);
-    change.in_file = path == WritePath::Direct && (!mutation.data.is_empty() || state.unsynced);
+    change.in_file = path.is_only_in_file() && (!mutation.data.is_empty() || state.unsynced);
     state.unsynced |= change.in_file;
     change.acked_unsynced = durability == Durability::Replicated;
     if durability == Durability::Synced && change.in_file {
@@ -258,6 +269,74 @@ fn apply_extension(
     Ok(ticket)
 }
 
+/// Writes the bytes of a mutation at or past the end of the chunk, and adds their checksums to `change`.
+fn extend_file(
+    disk: &Arc<Disk>,
+    chunk: &Arc<Chunk>,
+    state: &mut State,
+    mutation: &Mutation,
+    change: &mut Change,
+) -> Result<()> {
+    check_last_block(disk, chunk, state)?;
+    disk.reserve_space(mutation.data.len() as u64)?;
+    let length = state.length();
+    let hole = change.offset - length;
+    (change.first_block, change.crcs) = if hole == 0 && length.is_multiple_of(BLOCK_BYTES) {
+        (checksums::block_of(length), crcs_of_blocks(mutation))
+    } else {
+        checksums::crcs_after_append(&state.meta.content.block_crcs, length, hole, &mutation.data)
+    };
+    write_past_end(disk, chunk, state, change.offset, &mutation.data)?;
+    fault::at("store::apply::file_written");
+    // A chunk with holes has several streams, which keep the disk busy without early syncs.
+    let early_sync = (mutation.durability == Durability::Deferred && state.holes.is_empty())
+        .then(|| disk.work.early_syncs.lock().record_write(chunk.handle, mutation.data.len()));
+    match early_sync {
+        Some(EarlySync::Now) => disk.work.queue_early_sync(chunk.clone()),
+        Some(EarlySync::Later) => {}
+        Some(EarlySync::NotAlone) | None => start_writeback(disk, chunk, state, change.chunk_length),
+    }
+    Ok(())
+}
+
+/// Writes the bytes of a mutation into a hole, and adds their checksums to `change`.
+fn fill_hole(
+    disk: &Arc<Disk>,
+    chunk: &Arc<Chunk>,
+    state: &mut State,
+    mutation: &Mutation,
+    change: &mut Change,
+) -> Result<()> {
+    disk.reserve_space(change.length.into())?;
+    let blocks = checksums::blocks_in(change.offset, change.length);
+    (change.first_block, change.crcs) = (blocks.start, crcs_of_blocks(mutation));
+    let writes = state.writes;
+    let written = blocking(|| disk.write_file(chunk, state, change.offset, &mutation.data));
+    if written.is_err() && state.writes > writes {
+        // A part of the bytes may be in the file.
+        let cleared = blocking(|| clear_blocks(&*disk.open_or_create_file(chunk, state)?, blocks));
+        if cleared.is_err() {
+            let data = Bytes::from(vec![0; mutation.data.len()]);
+            state.lent_blocks.forbid_new_lending();
+            state.overlays.push_front(Overlay { sequence: 0, offset: change.offset, data });
+            state.holes = Holes::default();
+            disk.work.queue_write_back(chunk.clone());
+        }
+    }
+    written.inspect(|()| fault::at("store::apply::hole_filled"))
+}
+
+/// The checksums of a mutation that begins at the border of a block. The sender's also reveal damage to the bytes while they
+/// waited in memory.
+fn crcs_of_blocks(mutation: &Mutation) -> Vec<u32> {
+    let blocks = mutation.data.chunks(BLOCK_BYTES as usize);
+    if mutation.block_crcs.len() == blocks.len() {
+        mutation.block_crcs.clone()
+    } else {
+        blocks.map(crc32fast::hash).collect()
+    }
+}
+
 /// Refuses to extend a block that is known to be bad, or a file that is missing: the new bytes could not be read either.
 fn check_last_block(disk: &Disk, chunk: &Arc<Chunk>, state: &mut State) -> Result<()> {
     let last = checksums::block_of(state.length().saturating_sub(1));
@@ -285,6 +364,7 @@ fn apply_to_meta_and_log(
     change: Change,
     options: AppendOptions,
 ) -> u64 {
+    state.holes.apply(&change, state.meta.content.length);
     state.meta.apply(&change);
     disk.log_record(chunk, state, permit, &Record::Change(change), options)
 }

@@ -80,6 +80,8 @@ struct Run {
     worlds: BTreeMap<u64, Vec<Option<World>>>,
     waiting: Vec<(u64, usize, Durability, Ticket)>,
     sequence: u64,
+    /// Whether most writes are whole blocks in any order, which leave holes and fill them.
+    writes_parts: bool,
 }
 
 impl Run {
@@ -87,7 +89,8 @@ impl Run {
         let (memory, files) = memory();
         let random = SeededRandom::new(seed);
         let worlds = (0..CHUNKS).map(|chunk| (chunk, vec![None])).collect();
-        Run { seed, lent: Vec::new(), random, memory, files, worlds, waiting: Vec::new(), sequence: 0 }
+        let (lent, waiting) = (Vec::new(), Vec::new());
+        Run { seed, lent, random, memory, files, worlds, waiting, sequence: 0, writes_parts: false }
     }
     fn below(&self, bound: u64) -> u64 {
         self.random.below(bound)
@@ -104,6 +107,7 @@ impl Run {
             if self.seed % 2 == 1 {
                 store.allow_packs().unwrap();
             }
+            store.allow_fills();
             let ends_well = self.below(8) == 0;
             if !ends_well {
                 self.memory.die_after(1 + self.below(150));
@@ -244,7 +248,10 @@ impl Run {
                 }
             });
         };
-        match self.below(24) {
+        // Without holes, all further writes would be overwrites.
+        let has_hole = || world.last().bytes.chunks(BLOCK_BYTES as usize).any(is_zero);
+        let is_used_up = self.writes_parts && !world.last().bytes.is_empty() && !has_hole();
+        match if is_used_up && self.below(2) == 0 { 0 } else { self.below(24) } {
             0 => {
                 let gone = v(world.version);
                 self.change(chunk, None, || store.delete(handle(chunk), gone).map(drop))
@@ -387,6 +394,11 @@ impl Run {
             _ if held.sealed => (MutationKind::Write, length),
             _ => (MutationKind::Append, length),
         };
+        let part = 2 * u64::from(BLOCK_BYTES);
+        let (kind, offset, size) = match self.writes_parts && self.below(8) > 0 {
+            true => (MutationKind::Write, self.below(room / part) * part, part),
+            false => (kind, offset, size),
+        };
         let size = if matches!(kind, MutationKind::Seal | MutationKind::Sync) { 0 } else { size };
         let size = size.min(room.max(offset) - offset) as usize;
         if offset > room {
@@ -432,6 +444,13 @@ impl Run {
 fn acknowledged_content_survives_any_crash() {
     for seed in 0..SEEDS {
         Run::new(seed).run();
+    }
+}
+
+#[test]
+fn parts_in_any_order_survive_any_crash() {
+    for seed in 0..SEEDS {
+        Run { writes_parts: true, ..Run::new(seed) }.run();
     }
 }
 

@@ -12,7 +12,7 @@ use gfs_proto::{Error, Result, fault, pb};
 use gfs_raft::ReadView;
 use gfs_raft::reports::cluster_version::BEFORE_FILES;
 use gfs_state::lookup::{read, volumes};
-use gfs_state::schema::command::{GROUPS_LEVEL, SHARED_FILES_LEVEL, WriteReport};
+use gfs_state::schema::command::{DATA_PATH_LEVEL, GROUPS_LEVEL, SHARED_FILES_LEVEL, WriteReport};
 use gfs_state::{Applied, Command, Point, Rejected, Server};
 use tonic::{Request, Response};
 
@@ -458,6 +458,7 @@ impl RegistryService {
         // A new server gets replicas after its first heartbeat, even if that one validates nothing.
         let level = read::cluster_level(&self.context.view())?;
         (reply.allows_packs, reply.allows_links) = (level >= GROUPS_LEVEL, level >= SHARED_FILES_LEVEL);
+        reply.allows_fills = level >= DATA_PATH_LEVEL;
         let head = HeartbeatHead {
             epoch: Epoch::from_raw(request.epoch),
             reported: request.reported,
