@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use gfs_proto::coding::{Code, Layout, ShardHandle};
 use gfs_proto::size::BLOCK_BYTES;
-use ring::digest::{Context, SHA256};
 
-use super::description::{Description, Source, check_crcs, data_crcs, digest_bytes};
+use super::description::{Description, Source, check_crcs, data_crcs};
 use super::error::CodecError;
+use super::hash::{HashAlgorithm, PayloadHasher};
 use super::plain;
 
 /// Read the ranges of [`Self::next_stripe`] and pass them to [`Self::add_stripe`], until there are no more.
@@ -16,41 +16,36 @@ pub struct Describer {
     layout: Layout,
     /// How many blocks of each shard have been added.
     blocks_done: u32,
-    data_hashes: Vec<Context>,
+    algorithm: HashAlgorithm,
+    data_hashes: Vec<PayloadHasher>,
     parity: Vec<ParityShard>,
     parity_block: Vec<u8>,
-    pause: fn(),
 }
 
 struct ParityShard {
     factors: Vec<u8>,
     crcs: Vec<u32>,
-    hash: Context,
+    hash: PayloadHasher,
 }
 
 impl Describer {
     /// Fails with [`CodecError::NotCodable`].
-    pub fn new(source: Source, code: Code) -> Result<Self, CodecError> {
+    pub fn new(source: Source, code: Code, algorithm: HashAlgorithm) -> Result<Self, CodecError> {
         source.check()?;
         let parity_shard = |index| ParityShard {
             factors: plain::factors(code, index),
             crcs: Vec::new(),
-            hash: Context::new(&SHA256),
+            hash: PayloadHasher::new(algorithm),
         };
         Ok(Self {
             layout: Layout::new(code, source.content.length),
             source,
             blocks_done: 0,
-            data_hashes: vec![Context::new(&SHA256); code.data().into()],
+            algorithm,
+            data_hashes: vec![PayloadHasher::new(algorithm); code.data().into()],
             parity: code.parity_indexes().map(parity_shard).collect(),
             parity_block: vec![0; BLOCK_BYTES as usize],
-            pause: || (),
         })
-    }
-
-    /// Calls `pause` after the work on each block, so that other threads can have the processor.
-    pub fn with_pause(self, pause: fn()) -> Self {
-        Self { pause, ..self }
     }
 
     /// The next range of the chunk for each data shard, of at most `blocks` blocks. Some ranges can be empty.
@@ -77,19 +72,13 @@ impl Describer {
             let crcs = data_crcs(&self.source.content, code, index);
             check_crcs(ShardHandle::new(self.source.handle, index), crcs, self.blocks_done, bytes)?;
         }
-        for (hash, bytes) in self.data_hashes.iter_mut().zip(data) {
-            for block in bytes.chunks(BLOCK_BYTES as usize) {
-                hash.update(block);
-                (self.pause)();
-            }
-        }
+        self.data_hashes.iter_mut().zip(data).for_each(|(hash, bytes)| hash.update(bytes));
         for start in (0..blocks).map(|block| (block * BLOCK_BYTES) as usize) {
             let rest: Vec<&[u8]> = data.iter().map(|bytes| bytes.get(start..).unwrap_or_default()).collect();
             for shard in &mut self.parity {
                 plain::compute_parity(&shard.factors, &rest, &mut self.parity_block);
                 shard.crcs.push(crc32fast::hash(&self.parity_block));
                 shard.hash.update(&self.parity_block);
-                (self.pause)();
             }
         }
         self.blocks_done += blocks;
@@ -103,8 +92,7 @@ impl Describer {
         }
         let (crcs, parity_hashes): (Vec<_>, Vec<_>) =
             self.parity.into_iter().map(|shard| (shard.crcs, shard.hash)).unzip();
-        let hashes =
-            self.data_hashes.into_iter().chain(parity_hashes).map(|hash| digest_bytes(hash.finish()));
-        Ok(Description::new(self.source, self.layout.code(), crcs, hashes.collect()))
+        let hashes = self.data_hashes.into_iter().chain(parity_hashes).flat_map(PayloadHasher::finish);
+        Ok(Description::new(self.source, self.layout.code(), crcs, self.algorithm, hashes.collect()))
     }
 }

@@ -5,7 +5,7 @@
 //! count u32 | outcomes of requests: client u64, sequence u64, offset u32, length u32
 //! count u32 | first kept requests: client u64, sequence u64
 //! CRC-32 of each block of the chunk, then of each block of each parity shard
-//! SHA-256 of the payload of each shard
+//! hash of the payload of each shard: SHA-256 in format 1, XXH3 as u128 in format 2
 //! ```
 //!
 //! Its checksum is its hash, which is in each shard's header and in the masters' state.
@@ -16,20 +16,14 @@ use bytes::{Buf, BufMut, Bytes};
 use gfs_proto::coding::{CODED_REQUESTS_MAX, Code, DescriptionHash, Layout, ShardHandle, ShardIndex};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, RequestId, Serial};
 use gfs_proto::size::{BLOCK_BYTES, CHUNK_BYTES_MAX};
-use ring::digest::{Digest, SHA256, SHA256_OUTPUT_LEN, digest};
+use ring::digest::{SHA256, digest};
 
 use super::error::CodecError;
+use super::hash::HashAlgorithm;
 use crate::store::{Content, Outcome, Requests};
 
-const FORMAT: u32 = 1;
 /// The longest description has 504 KiB: that of the largest chunk with the code 2+13.
 pub(super) const DESCRIPTION_BYTES_MAX: u32 = 512 * 1024;
-
-pub(super) type Sha256 = [u8; SHA256_OUTPUT_LEN];
-
-pub(super) fn digest_bytes(digest: Digest) -> Sha256 {
-    std::array::from_fn(|position| digest.as_ref()[position])
-}
 
 /// The replica from which shards are made.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -67,7 +61,9 @@ pub struct Description {
     code: Code,
     /// The checksums of the blocks of each parity shard.
     parity_crcs: Vec<Vec<u32>>,
-    payload_hashes: Vec<Sha256>,
+    algorithm: HashAlgorithm,
+    /// Those of all shards, one after the other.
+    payload_hashes: Vec<u8>,
     encoded: Bytes,
     hash: DescriptionHash,
 }
@@ -77,12 +73,13 @@ impl Description {
         mut source: Source,
         code: Code,
         parity_crcs: Vec<Vec<u32>>,
-        payload_hashes: Vec<Sha256>,
+        algorithm: HashAlgorithm,
+        payload_hashes: Vec<u8>,
     ) -> Self {
         source.content.serial = Serial::default();
         let content = &source.content;
         let mut out: Vec<u8> = Vec::new();
-        out.put_u32_le(FORMAT);
+        out.put_u32_le(algorithm as u32);
         out.put_u64_le(source.handle.raw());
         out.put_u64_le(source.version.raw());
         out.put_u32_le(code.raw());
@@ -90,21 +87,19 @@ impl Description {
         out.put_u8(content.sealed.into());
         put_requests(&mut out, &content.requests);
         content.block_crcs.iter().chain(parity_crcs.iter().flatten()).for_each(|crc| out.put_u32_le(*crc));
-        out.put_slice(payload_hashes.as_flattened());
-        let hash = DescriptionHash::from_bytes(digest_bytes(digest(&SHA256, &out)));
-        Self { source, code, parity_crcs, payload_hashes, encoded: out.into(), hash }
+        out.put_slice(&payload_hashes);
+        let sha256 = digest(&SHA256, &out);
+        let hash = DescriptionHash::from_bytes(std::array::from_fn(|position| sha256.as_ref()[position]));
+        Self { source, code, parity_crcs, algorithm, payload_hashes, encoded: out.into(), hash }
     }
 
     /// Reads [`Self::encoded`]. The caller must compare [`Self::hash`] with the hash that it expects.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut input = bytes;
-        match input.try_get_u32_le().map_err(|_| CodecError::BadHeader)? {
-            // The comparison refuses trailing bytes and unsorted requests, so a description has only one encoding.
-            FORMAT => {
-                take_fields(&mut input).filter(|read| read.encoded == bytes).ok_or(CodecError::BadHeader)
-            }
-            other => Err(CodecError::UnknownFormat(other)),
-        }
+        let format = input.try_get_u32_le().map_err(|_| CodecError::BadHeader)?;
+        let algorithm = HashAlgorithm::of_format(format).ok_or(CodecError::UnknownFormat(format))?;
+        // The comparison refuses trailing bytes and unsorted requests, so a description has only one encoding.
+        take_fields(&mut input, algorithm).filter(|read| read.encoded == bytes).ok_or(CodecError::BadHeader)
     }
     pub fn encoded(&self) -> &Bytes {
         &self.encoded
@@ -138,8 +133,11 @@ impl Description {
             None => data_crcs(&self.source.content, self.code, index),
         }
     }
-    pub(super) fn payload_hash(&self, index: ShardIndex) -> Option<Sha256> {
-        self.payload_hashes.get(usize::from(index)).copied()
+    pub(super) fn algorithm(&self) -> HashAlgorithm {
+        self.algorithm
+    }
+    pub(super) fn payload_hash(&self, index: ShardIndex) -> Option<&[u8]> {
+        self.payload_hashes.chunks(self.algorithm.hash_bytes()).nth(index.into())
     }
 
     /// Checks whole blocks of a shard's payload against their checksums. Bytes that will be stored also need a
@@ -190,7 +188,7 @@ fn put_requests(out: &mut Vec<u8>, requests: &Requests) {
     }
 }
 
-fn take_fields(input: &mut &[u8]) -> Option<Description> {
+fn take_fields(input: &mut &[u8], algorithm: HashAlgorithm) -> Option<Description> {
     let handle = ChunkHandle::from_raw(input.try_get_u64_le().ok()?);
     let version = ChunkVersion::from_raw(input.try_get_u64_le().ok()?);
     let code = Code::from_raw(input.try_get_u32_le().ok()?)?;
@@ -203,8 +201,8 @@ fn take_fields(input: &mut &[u8]) -> Option<Description> {
     source.check().ok()?;
     let blocks = Layout::new(code, length).shard_blocks();
     let parity_crcs = code.parity_indexes().map(|_| take_crcs(input, blocks)).collect::<Option<_>>()?;
-    let payload_hashes = input.as_chunks::<SHA256_OUTPUT_LEN>().0.get(..usize::from(code.shards()))?.to_vec();
-    Some(Description::new(source, code, parity_crcs, payload_hashes))
+    let payload_hashes = input.get(..usize::from(code.shards()) * algorithm.hash_bytes())?.to_vec();
+    Some(Description::new(source, code, parity_crcs, algorithm, payload_hashes))
 }
 
 fn take_requests(input: &mut &[u8]) -> Option<Requests> {

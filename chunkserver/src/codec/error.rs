@@ -15,7 +15,7 @@ pub enum CodecError {
     /// `block` counts from the start of the payload.
     #[error("block {block} of shard {shard} does not match its checksum")]
     BadBlock { shard: ShardHandle, block: u32 },
-    #[error("shard {shard} does not match its SHA-256")]
+    #[error("shard {shard} does not match its hash")]
     BadHash { shard: ShardHandle },
     /// The caller has passed the wrong number, indexes or lengths of shards.
     #[error(

@@ -15,6 +15,7 @@ mod description;
 mod error;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod hash;
 mod header;
 mod plain;
 #[cfg(any(test, fuzzing))]
@@ -27,5 +28,6 @@ pub use coder::Coder;
 pub use describer::Describer;
 pub use description::{Description, Source};
 pub use error::CodecError;
+pub use hash::HashAlgorithm;
 pub use header::ShardHeader;
 pub use verifier::ShardVerifier;

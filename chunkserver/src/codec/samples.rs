@@ -5,7 +5,7 @@ use gfs_proto::coding::{Code, ShardIndex};
 use gfs_proto::id::{ChunkHandle, ChunkVersion};
 use gfs_proto::size::BLOCK_BYTES;
 
-use super::{Coder, Describer, Description, ShardVerifier, Source};
+use super::{Coder, Describer, Description, HashAlgorithm, ShardVerifier, Source};
 use crate::store::Content;
 
 pub(crate) struct CodedChunk {
@@ -24,13 +24,18 @@ pub(super) fn content_of(bytes: &[u8]) -> Content {
 
 impl CodedChunk {
     pub(crate) fn new(handle: ChunkHandle, version: ChunkVersion, code: Code, bytes: &[u8]) -> Self {
-        Self::from_source(Source { handle, version, content: content_of(bytes) }, code, bytes)
+        Self::from_source(
+            Source { handle, version, content: content_of(bytes) },
+            code,
+            HashAlgorithm::Xxh3,
+            bytes,
+        )
     }
 
     /// Panics unless the plain code and the library agree.
-    pub(crate) fn from_source(source: Source, code: Code, bytes: &[u8]) -> Self {
+    pub(crate) fn from_source(source: Source, code: Code, algorithm: HashAlgorithm, bytes: &[u8]) -> Self {
         let slice = |range: std::ops::Range<u32>| &bytes[range.start as usize..range.end as usize];
-        let mut describer = Describer::new(source, code).unwrap();
+        let mut describer = Describer::new(source, code, algorithm).unwrap();
         while let Some(ranges) = describer.next_stripe(2) {
             describer.add_stripe(&ranges.into_iter().map(slice).collect::<Vec<_>>()).unwrap();
         }

@@ -34,10 +34,10 @@ fn requests(count: usize) -> Requests {
         |sequence| (RequestId { client: ClientId::from_raw(9), sequence }, Outcome { offset: 1, length: 2 });
     Requests::new((5..).take(count - 1).map(request), [(ClientId::from_raw(9), 4)])
 }
-fn small_chunk() -> CodedChunk {
+fn small_chunk(algorithm: HashAlgorithm) -> CodedChunk {
     let content =
         Content { requests: requests(2), sealed: true, serial: Serial::from_raw(8), ..content_of(b"abc") };
-    CodedChunk::from_source(source(content), code("2+1"), b"abc")
+    CodedChunk::from_source(source(content), code("2+1"), algorithm, b"abc")
 }
 
 /// The expected hash is that of the output of `gf_gen_cauchy1_matrix` and `ec_encode_data` in ISA-L 2.30.
@@ -123,7 +123,7 @@ fn swapped_shards_with_equal_checksums_are_refused() {
 fn damaged_or_incomplete_replica_gets_no_description() {
     let bytes = noise(4 * BLOCK);
     let blocks: Vec<&[u8]> = bytes.chunks(BLOCK).collect();
-    let mut describer = Describer::new(source(content_of(&bytes)), code("2+1")).unwrap();
+    let mut describer = Describer::new(source(content_of(&bytes)), code("2+1"), HashAlgorithm::Xxh3).unwrap();
     assert_eq!(describer.add_stripe(&[blocks[0], &[]]), Err(CodecError::WrongShards));
     describer.add_stripe(&[blocks[0], blocks[2]]).unwrap();
     let shard = ShardHandle::new(HANDLE, index(1));
@@ -139,29 +139,34 @@ fn content_outside_the_limits_is_not_coded() {
         Content { requests: requests(CODED_REQUESTS_MAX + 1), ..content_of(b"abc") },
         Content { requests: requests(2), ..content_of(b"ab") },
     ] {
-        assert!(matches!(Describer::new(source(content), code("2+1")), Err(CodecError::NotCodable(_))));
+        let describer = Describer::new(source(content), code("2+1"), HashAlgorithm::Xxh3);
+        assert!(matches!(describer, Err(CodecError::NotCodable(_))));
     }
 }
 
 #[test]
 fn header_has_its_golden_bytes() {
-    const GOLDEN: &str = "\
+    const WITH_SHA256: &str = "\
         67667373686172640100000002000000b50000001e94ef657d7b88be26cb2b851549658e6d15c4ab50b1fdc0e2d56781\
         789d0d500100000007000000000000000300000000000000210000000300000001010000000900000000000000050000\
         000000000001000000020000000100000009000000000000000400000000000000c2412435b4e042b8ba7816bf8f01cf\
         ea414140de5dae2223b00361a396177a9cb410ff61f20015ade3b0c44298fc1c149afbf4c8996fb92427ae41e4649b93\
         4ca495991b7852b85520ec0b9eac98e30aad5dde8f659070bcf35c4b0c5272e40bf76c328c5dfb2879";
-    let description = small_chunk().description;
-    let header = description.header(index(2));
-    let (fields, padding) = header.split_at(GOLDEN.len() / 2);
-    assert_eq!(hex(fields), GOLDEN);
-    assert!(header.len() == BLOCK && padding.iter().all(|byte| *byte == 0));
-    assert_eq!(ShardHeader::decode(&header), Ok(ShardHeader { index: index(2), description }));
+    const WITH_XXH3: &str = "\
+676673736861726401000000020000008500000027723d23cc545e21eab665b811030ea3d466a416fbcfda8edd2dec5ab14deeab0200000007000000000000000300000000000000210000000300000001010000000900000000000000050000000000000001000000020000000100000009000000000000000400000000000000c2412435b4e042b850392f89945faf7885613a73b65ab0067f498d4624c30160d8984701d306aa9908e52872b711d98d59232e4427df437f";
+    for (algorithm, golden) in [(HashAlgorithm::Sha256, WITH_SHA256), (HashAlgorithm::Xxh3, WITH_XXH3)] {
+        let description = small_chunk(algorithm).description;
+        let header = description.header(index(2));
+        let (fields, padding) = header.split_at(52 + description.encoded().len());
+        assert_eq!(hex(fields), golden);
+        assert!(header.len() == BLOCK && padding.iter().all(|byte| *byte == 0));
+        assert_eq!(ShardHeader::decode(&header), Ok(ShardHeader { index: index(2), description }));
+    }
 }
 
 #[test]
 fn changed_or_cut_header_is_never_taken_for_the_shard() {
-    let description = small_chunk().description;
+    let description = small_chunk(HashAlgorithm::Xxh3).description;
     let header = &description.header(index(2))[..52 + description.encoded().len()];
     for bit in 0..8 * header.len() {
         let mut changed = header.to_vec();
@@ -169,7 +174,7 @@ fn changed_or_cut_header_is_never_taken_for_the_shard() {
         assert_ne!(ShardHeader::decode(&changed).map(|header| header.index), Ok(index(2)), "bit {bit}");
         assert_eq!(ShardHeader::decode(&header[..bit / 8]), Err(CodecError::BadHeader));
     }
-    assert_eq!(Description::decode(&[2, 0, 0, 0]), Err(CodecError::UnknownFormat(2)));
+    assert_eq!(Description::decode(&[3, 0, 0, 0]), Err(CodecError::UnknownFormat(3)));
 }
 
 #[test]
@@ -182,7 +187,13 @@ fn longest_description_fits_into_a_header() {
         requests: requests(CODED_REQUESTS_MAX),
         ..Content::default()
     };
-    let description = Description::new(source(content), layout.code(), vec![crcs; 13], vec![[0; 32]; 15]);
+    let description = Description::new(
+        source(content),
+        layout.code(),
+        vec![crcs; 13],
+        HashAlgorithm::Sha256,
+        vec![0; 32 * 15],
+    );
     let header = description.header(index(14));
     assert_eq!(ShardHeader::length(&header[..BLOCK]), Ok(8 * BLOCK_BYTES));
     assert_eq!(ShardHeader::decode(&header), Ok(ShardHeader { index: index(14), description }));

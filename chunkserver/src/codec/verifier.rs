@@ -1,10 +1,10 @@
-//! Checks the whole payload of a shard against the SHA-256 in its description.
+//! Checks the whole payload of a shard against the hash in its description.
 
 use gfs_proto::coding::{ShardHandle, ShardIndex};
-use ring::digest::{Context, SHA256};
 
-use super::description::{Description, Sha256, digest_bytes};
+use super::description::Description;
 use super::error::CodecError;
+use super::hash::PayloadHasher;
 
 /// Guard crc_proves_shard: blocks of records that end with their own CRC-32 can all have the same checksum
 /// (docs/develop/decisions/0022). So computed bytes must pass this check before they are stored.
@@ -12,16 +12,16 @@ use super::error::CodecError;
 /// A decoded replica needs one verifier for each data shard.
 pub struct ShardVerifier {
     shard: ShardHandle,
-    expected: Option<Sha256>,
-    hash: Context,
+    expected: Option<Vec<u8>>,
+    hash: PayloadHasher,
 }
 
 impl ShardVerifier {
     pub fn new(description: &Description, index: ShardIndex) -> Self {
         Self {
             shard: ShardHandle::new(description.handle(), index),
-            expected: description.payload_hash(index),
-            hash: Context::new(&SHA256),
+            expected: description.payload_hash(index).map(<[u8]>::to_vec),
+            hash: PayloadHasher::new(description.algorithm()),
         }
     }
 
@@ -31,7 +31,7 @@ impl ShardVerifier {
     }
 
     pub fn finish(self) -> Result<(), CodecError> {
-        let matches = self.expected == Some(digest_bytes(self.hash.finish()));
+        let matches = self.expected == Some(self.hash.finish());
         if matches { Ok(()) } else { Err(CodecError::BadHash { shard: self.shard }) }
     }
 }

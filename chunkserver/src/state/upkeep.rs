@@ -246,6 +246,7 @@ pub(crate) fn build_heartbeat(
         omits_disks: false,
         takes_short_answers: true,
         knows_shards: true,
+        knows_parts_and_xxh3: true,
         tasks: if is_root && sequence % TASKS_EVERY == 1 { server.shared.tasks.list() } else { Vec::new() },
     })
 }

@@ -46,6 +46,7 @@ impl Coded {
             handle,
             version: 2,
             data_shards: 2,
+            allows_xxh3: true,
             parity_shards: 2,
         };
         let described = orders(1).await.describe_chunk(describe).await.unwrap().into_inner();

@@ -83,7 +83,8 @@ impl Leader {
 
     async fn describe(&self, version: u64) -> Result<pb::DescribeChunkReply> {
         let (head, handle) = (Cluster::head(1), CHUNK.raw());
-        let order = pb::DescribeChunkRequest { head, handle, version, data_shards: 2, parity_shards: 2 };
+        let order = pb::DescribeChunkRequest { head, handle, version, data_shards: 2, allows_xxh3: true,
+            parity_shards: 2 };
         Ok(self.orders(1).await.describe_chunk(order).await?.into_inner())
     }
 

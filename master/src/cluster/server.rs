@@ -190,6 +190,8 @@ pub(crate) struct Server {
     pub(crate) recent: u64,
     /// Whether its release can store shards.
     pub(crate) knows_shards: bool,
+    /// Whether its release takes the parts of long drafts, and reads shards with XXH3 hashes.
+    pub(crate) knows_parts_and_xxh3: bool,
     /// The replicas and shards that the server holds, as far as this master knows. Here and in the following fields, a shard
     /// has the handle under which it is stored.
     pub(crate) replicas: PieceMap,

@@ -90,7 +90,7 @@ impl Server {
 }
 
 impl Cluster {
-    /// Whether a server's shard can be neither rebuilt nor copied. A copy must match the SHA-256, and its grant needs k shards.
+    /// Whether a server's shard can be neither rebuilt nor copied. A copy must match the hash, and its grant needs k shards.
     pub(super) fn is_shard_stuck(&self, id: ServerId, handle: ChunkHandle) -> bool {
         let is_whole = |server: &Server| server.replicas.shards_of(handle).all(|(_, shard)| !shard.damaged);
         self.counted.weak().get(handle).is_some_and(|weak| weak.is_coded && weak.live == 0)

@@ -67,7 +67,7 @@ fn shard_state(chunk: &Chunk, shard: &ReportedShard, bad: Option<&BadBlocks>) ->
     }
 }
 
-/// A coded chunk never waits for a decision: a shard either matches its SHA-256 or is useless.
+/// A coded chunk never waits for a decision: a shard either matches its hash or is useless.
 pub(super) fn coded_health(form: &CodedForm, pieces: &[KnownReplica]) -> Health {
     let is_live =
         |it: &&KnownReplica| it.member && (it.state == ReplicaState::Whole || it.bad_blocks.is_some());

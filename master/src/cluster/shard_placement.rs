@@ -28,6 +28,12 @@ impl ServerTable {
         }
     }
 
+    pub(crate) fn set_knows_parts_and_xxh3(&mut self, id: ServerId, knows: bool) {
+        if let Some(server) = self.get_mut(&id) {
+            server.knows_parts_and_xxh3 = knows;
+        }
+    }
+
     pub(crate) fn knows_shards(&self, id: ServerId) -> bool {
         self.get(&id).is_some_and(|server| server.knows_shards)
     }

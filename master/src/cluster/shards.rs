@@ -31,7 +31,7 @@ impl ReportedShard {
     pub(super) fn is_current(&self, chunk: &Chunk) -> bool {
         self.is_named(chunk) && self.report.version >= chunk.confirmed && self.report.has_content()
     }
-    /// Whether the shard should match its SHA-256. Those of an earlier coding are below the source version.
+    /// Whether the shard should match its hash. Those of an earlier coding are below the source version.
     // Guard flag_ends_shard: a shard never changes, so it doesn't matter that it was left out, moved or restored.
     fn may_match(&self, form: &CodedForm) -> bool {
         let ReportedReplica { version, corrupt, damaged, hangs, .. } = self.report;

@@ -13,7 +13,7 @@ use crate::state::server::Chunkserver;
 
 /// Like `read_chunk`, for the handle of a shard. Never waits for another server.
 ///
-/// An empty read with `verify` asks this server to compare the whole shard with its SHA-256.
+/// An empty read with `verify` asks this server to compare the whole shard with its hash.
 pub(crate) fn read_for_sibling(
     server: &Chunkserver,
     request: &ReadRequest,

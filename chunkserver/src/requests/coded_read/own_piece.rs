@@ -13,7 +13,7 @@ use crate::requests::read::report_if_bad_block;
 use crate::state::server::Chunkserver;
 use crate::store::ReadFrom;
 
-/// Verifies all blocks of a shard on the device, and then its SHA-256. If only that is wrong, the whole payload counts as
+/// Verifies all blocks of a shard on the device, and then its hash. If only that is wrong, the whole payload counts as
 /// damaged, because nothing tells which blocks are.
 /// Fails with [`Error::Corrupt`] or [`Error::Unreadable`].
 pub(crate) fn verify_shard(server: &Chunkserver, description: &Description, index: ShardIndex) -> Result<()> {
@@ -37,7 +37,7 @@ pub(crate) fn verify_shard(server: &Chunkserver, description: &Description, inde
     }
     // A shard with another description may have replaced this one meanwhile.
     if server.shard_description(shard)?.hash() == description.hash() {
-        tracing::warn!(%shard, "damaged shard found, to be replaced: SHA-256 mismatch");
+        tracing::warn!(%shard, "damaged shard found, to be replaced: hash mismatch");
         let payload = description.header_bytes() / BLOCK_BYTES..length.div_ceil(BLOCK_BYTES);
         server.call_store(handle, || server.store.mark_wrong_hash(handle, payload))?;
         server.report_condition(handle);

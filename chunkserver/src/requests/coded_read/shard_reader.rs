@@ -80,7 +80,7 @@ impl<'a> ShardReader<'a> {
         Ok(bytes.slice((offset - blocks.start) as usize..(end - blocks.start) as usize))
     }
 
-    /// Lets each source compare its shard with its SHA-256, so that a wrong one is repaired.
+    /// Lets each source compare its shard with its hash, so that a wrong one is repaired.
     pub(crate) async fn verify_sources(&self) {
         let hash = self.description.hash();
         let requests: Vec<_> = self

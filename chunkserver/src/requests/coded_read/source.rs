@@ -82,7 +82,7 @@ impl ShardSource {
         Ok(bytes)
     }
 
-    /// Asks the holder to compare the shard with its SHA-256. It reports any damage to the masters itself.
+    /// Asks the holder to compare the shard with its hash. It reports any damage to the masters itself.
     pub(super) async fn request_verification(&self, server: &Chunkserver, hash: DescriptionHash) {
         let expected = ExpectedShard { description: hash, header_crcs: Vec::new() };
         if let Err(error) = self.read_stored(server, 0..0, &expected, Sending::Verified).await {

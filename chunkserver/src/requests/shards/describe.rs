@@ -8,9 +8,9 @@ use gfs_proto::net::blocking;
 use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::{Error, Result, pb};
 
-use super::budget::{Budget, GIVE_WAY_FOR, Priority};
+use super::budget::{Budget, Priority};
 use super::messages::summarize;
-use crate::codec::{Describer, Description, Source};
+use crate::codec::{Describer, Description, HashAlgorithm, Source};
 use crate::requests::coded_read::read_own_piece;
 use crate::requests::grant::{parse_chunk_handle, parse_version};
 use crate::state::server::Chunkserver;
@@ -24,7 +24,9 @@ pub(super) async fn describe_chunk(
     let (handle, version) = (parse_chunk_handle(order.handle)?, parse_version(order.version)?);
     let code = Code::new(order.data_shards, order.parity_shards)?;
     let memory = budget.reserve(code, Priority::Background).await?;
-    let description = blocking(|| compute_description(server, handle, version, code, memory.step_bytes))?;
+    let algorithm = if order.allows_xxh3 { HashAlgorithm::Xxh3 } else { HashAlgorithm::Sha256 };
+    let description =
+        blocking(|| compute_description(server, handle, version, code, algorithm, memory.step_bytes))?;
     Ok(pb::DescribeChunkReply {
         summary: Some(summarize(&description)),
         description: description.encoded().clone(),
@@ -37,6 +39,7 @@ fn compute_description(
     handle: ChunkHandle,
     version: ChunkVersion,
     code: Code,
+    algorithm: HashAlgorithm,
     step_bytes: u32,
 ) -> Result<Description> {
     check_unchanged_since(server, handle, version)?;
@@ -49,14 +52,9 @@ fn compute_description(
             limit,
         });
     }
-    let mut describer = Describer::new(Source { handle, version, content }, code)
-        .map_err(Error::bad_argument)?
-        .with_pause(std::thread::yield_now);
-    let began = server.now();
+    let mut describer =
+        Describer::new(Source { handle, version, content }, code, algorithm).map_err(Error::bad_argument)?;
     while let Some(ranges) = describer.next_stripe(step_bytes / BLOCK_BYTES) {
-        if server.now().since(began) >= GIVE_WAY_FOR {
-            describer = describer.with_pause(|| ());
-        }
         let read = |range: Range<u32>| read_own_piece(server, handle, range);
         let stripe = ranges.into_iter().map(read).collect::<Result<Vec<_>>>()?;
         check_unchanged_since(server, handle, version)?;

@@ -51,7 +51,7 @@ fn name_shard(server: &Chunkserver, shard: ShardHandle, naming: Naming) -> Resul
     let (handle, absent) = (shard.stored(), Error::NoSuchChunk { handle: shard.chunk() });
     let before = server.piece_summary(handle).ok_or_else(|| absent.clone())?;
     server.check_disk_responds(handle)?;
-    // Guard flag_ends_shard: a shard from an older copy of its directory is as good as any, if it matches its SHA-256.
+    // Guard flag_ends_shard: a shard from an older copy of its directory is as good as any, if it matches its hash.
     let must_verify = naming.verify || before.partial;
     match server.shard_description(shard) {
         // Guard named_unchecked: this shard is from another time at which the chunk was coded.

@@ -1,4 +1,4 @@
-//! Gets the payload of a shard from replicas or from other shards, at a limited rate, and proves it by its SHA-256.
+//! Gets the payload of a shard from replicas or from other shards, at a limited rate, and proves it by its hash.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +11,6 @@ use gfs_proto::coding::{SHARDS_MAX, ShardIndex};
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::link::{self, Peer, ReadOptions};
 use gfs_proto::net::blocking;
-use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, pb};
 
@@ -65,7 +64,7 @@ pub(super) struct Transfer<'a> {
     pub(super) began: Moment,
 }
 
-/// Makes a piece from `sources`. If it fails its SHA-256, a source has wrong blocks with right checksums. Its server
+/// Makes a piece from `sources`. If it fails its hash, a source has wrong blocks with right checksums. Its server
 /// may fail to notice that, so each source is left out in turn.
 pub(super) async fn make_despite_one_wrong_source<'a>(
     sources: &[pb::PieceSource],
@@ -97,12 +96,7 @@ impl Transfer<'_> {
         let mut verifier = ShardVerifier::new(self.description, index);
         while let Some(bytes) = reads.try_next().await? {
             blocking(|| {
-                for slice in bytes.chunks(BLOCK_BYTES as usize) {
-                    verifier.update(slice);
-                    if self.is_giving_way() {
-                        std::thread::yield_now();
-                    }
-                }
+                verifier.update(&bytes);
                 write(&bytes)
             })?;
         }

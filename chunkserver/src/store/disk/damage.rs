@@ -41,7 +41,7 @@ struct Known {
 #[derive(Default)]
 struct Damage {
     bad: BadBlocks,
-    /// Set for a shard that does not match its SHA-256. Right checksums then don't make its blocks good again.
+    /// Set for a shard that does not match its hash. Right checksums then don't make its blocks good again.
     has_wrong_hash: bool,
     /// The round of the next check, and the pause before it; 0 before the first check.
     due: u64,

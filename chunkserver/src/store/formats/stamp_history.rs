@@ -44,7 +44,7 @@ pub(crate) struct History {
     pub(crate) wrong_shards: Vec<WrongShard>,
 }
 
-/// A shard that has right checksums, but a wrong SHA-256.
+/// A shard that has right checksums, but a wrong hash.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct WrongShard {
     pub(crate) handle: u64,

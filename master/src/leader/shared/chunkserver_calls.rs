@@ -124,7 +124,7 @@ impl Chunkservers {
         self.orders.exclude(self.soft.address_of(server), request)
     }
 
-    /// With `verify`, the server also reads the whole shard, and compares it with its SHA-256.
+    /// With `verify`, the server also reads the whole shard, and compares it with its hash.
     pub(crate) fn read_description(
         &self,
         reign: &Reign,

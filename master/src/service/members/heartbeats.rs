@@ -138,6 +138,7 @@ impl pb::registry_server::Registry for RegistryService {
             let known = cluster.servers.record_heartbeat(server, epoch, space, now);
             if known {
                 cluster.servers.set_knows_shards(server, request.knows_shards);
+                cluster.servers.set_knows_parts_and_xxh3(server, request.knows_parts_and_xxh3);
                 let paces = convert::parse_paces(&request);
                 cluster.paces.add_pace_report(&cluster.servers, server, request.pace_period, &paces);
                 if let Some(freezes) = &request.freezes {

@@ -20,7 +20,7 @@ use crate::leader::grants::fence::wait_for_exclusions;
 use crate::leader::grants::options::GrantOptions;
 
 impl WantedForm {
-    /// Whether the caller has just had this shard checked against its SHA-256.
+    /// Whether the caller has just had this shard checked against its hash.
     fn has_verified(&self, shard: PlacedShard) -> bool {
         match self {
             Self::Present | Self::Replicas => false,

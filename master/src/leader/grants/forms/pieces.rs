@@ -9,6 +9,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::{Error, Result, pb};
 use gfs_state::admin::access;
 use gfs_state::lookup::read;
+use gfs_state::schema::command::DATA_PATH_LEVEL;
 use gfs_state::{Chunk, CodedForm};
 
 use super::PlacedShard;
@@ -59,12 +60,18 @@ impl PieceOrders<'_> {
         let server =
             members.min_by_key(|server| tie_break_hash(handle.raw() ^ confirmed.raw(), server.raw()));
         let server = server.ok_or(Error::NoReplica { handle })?;
+        let do_all_know_xxh3 = self.context.soft.with(|cluster, _, now| {
+            cluster.servers.values().all(|server| server.knows_parts_and_xxh3 || !server.is_alive(now))
+        });
+        let allows_xxh3 =
+            do_all_know_xxh3 && read::cluster_level(&*self.context.log.view())? >= DATA_PATH_LEVEL;
         let request = pb::DescribeChunkRequest {
             head: None,
             handle: handle.raw(),
             version: confirmed.raw(),
             data_shards: code.data().into(),
             parity_shards: code.parity().into(),
+            allows_xxh3,
         };
         let reply = self.context.servers.describe_chunk(self.reign, server, request).await?;
         let coded = reply.summary.as_ref().and_then(parse_summary);
@@ -129,7 +136,7 @@ impl PieceOrders<'_> {
         self.context.servers.make_shard(self.reign, server, request).await.map(drop)
     }
 
-    /// Checks that a server has a shard of this description, and that the shard matches its SHA-256.
+    /// Checks that a server has a shard of this description, and that the shard matches its hash.
     pub(super) async fn verify(self, coded: &CodedForm, (index, server): PlacedShard) -> Result<()> {
         let handle = self.chunk.handle;
         let shard = ShardHandle::new(handle, index);
