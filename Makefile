@@ -375,6 +375,7 @@ bench-render:
 bench-long: setup-tests build
 	$(RUN) gfs-bench -- --rivals
 	$(RUN) gfs-bench -- names --files 10000000 --rounds 3 --seconds 6
+	$(RUN) gfs-bench -- mount --delay-ms 1 --mount-files 1000
 	$(RUN) gfs-bench -- volumes
 	$(RUN) gfs-bench -- versions
 	$(RUN) gfs-bench -- paper
@@ -406,6 +407,8 @@ model:
 	$(RUN) gfs-model -- appends
 	$(RUN) gfs-model -- prefetch
 	$(RUN) gfs-model -- read-only
+	$(RUN) gfs-model -- drafts
+	$(RUN) gfs-model -- holes
 	$(RUN) gfs-model -- blocks
 	$(RUN) gfs-model -- code
 

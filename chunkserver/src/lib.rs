@@ -322,6 +322,7 @@ async fn run_unloading(groups: Arc<Groups>, task: Task) {
         let unload = move || {
             unloading.all().for_each(|server| server.unload_idle_chunks());
             drop_unused_prefetches(&unloading.root);
+            unloading.root.shared.partial_drafts.drop_idle(unloading.root.now());
         };
         task.step(groups.root.environment.workers.run(unload)).await;
     }

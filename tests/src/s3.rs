@@ -100,7 +100,7 @@ impl Client {
     }
 
     /// The request line and the headers, signed.
-    fn head_of(&self, mut request: Request<'_>) -> Result<String> {
+    pub fn head_of(&self, mut request: Request<'_>) -> Result<String> {
         if !request.headers.iter().any(|(name, _)| name == "host") {
             request = request.header("host", &self.address);
         }

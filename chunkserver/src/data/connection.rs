@@ -29,12 +29,12 @@ use tokio_util::task::AbortOnDropHandle;
 use super::authorization::{Guard, Newcomers, Standing};
 use super::connection_limit::{ConnectionLimit, OpenConnection, connections_max};
 use super::handler::Handler;
-use super::push::{self, Push};
+use super::push::{self, Purpose, Push, ReceivedPush};
 use super::push_buffer::PushBuffer;
 use super::push_limit::{PushAdmission, PushPermit};
 use super::read::ReadPlan;
 use super::request::{
-    ReadRequest, awaited_length, carries_bytes, parse_apply, parse_draft, parse_expected_shard,
+    DraftPart, ReadRequest, awaited_length, carries_bytes, parse_apply, parse_draft, parse_expected_shard,
     parse_greeting, parse_outcome_request, parse_read, parse_write,
 };
 use super::send::{self, Answer};
@@ -213,7 +213,7 @@ impl<H: Handler> DataPlane<H> {
                 peer.queue_answer(Answer::failed(frame.head.request, &refusal).with_permits([slot])).await;
                 continue;
             }
-            if peer.signs.peer_wants_signs && frame.head.kind != Kind::Push {
+            if peer.signs.peer_wants_signs && !matches!(frame.head.kind, Kind::Push | Kind::DraftPart) {
                 frame.head.deadline_ms = frame.head.deadline_ms.max(TIMEOUT_MS);
             }
             let timing = self.begin_timing(&frame).inspect(|timing| backlog.hand_to(timing));
@@ -238,7 +238,7 @@ impl<H: Handler> DataPlane<H> {
         slot: OwnedSemaphorePermit,
     ) -> io::Result<()> {
         match frame.head.kind {
-            Kind::Push => self.receive_and_forward_push(frame, reader, peer, slot).await?,
+            Kind::Push | Kind::DraftPart => self.receive_and_forward_push(frame, reader, peer, slot).await?,
             Kind::Write | Kind::Append | Kind::Apply | Kind::Draft => {
                 self.receive_and_start_mutation(frame, reader, peer, slot).await?;
             }
@@ -264,6 +264,7 @@ impl<H: Handler> DataPlane<H> {
             | Kind::CommittedIs
             | Kind::OutcomeIs
             | Kind::Working
+            | Kind::PartStored
             | Kind::Failed => {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
@@ -507,13 +508,28 @@ impl<H: Handler> DataPlane<H> {
         let data = self.clone();
         let peer = peer.clone();
         tokio::spawn(trace::inherit(async move {
-            let answer = match received.await_chain_and_buffer(&data.links).await {
-                Ok(()) => Answer::new(Kind::Done, request, &()),
-                Err(error) => Answer::failed(request, &error),
-            };
+            let answer = data.finish_push(&frame.head, received, peer.is_member).await;
+            let answer = answer.unwrap_or_else(|error| Answer::failed(request, &error));
             peer.queue_answer(answer.with_permits([slot])).await;
         }));
         Ok(())
+    }
+
+    async fn finish_push(&self, head: &Head, received: ReceivedPush, is_from_member: bool) -> Result<Answer> {
+        let draft_length = match received.purpose() {
+            Purpose::DraftPart { draft_length } => draft_length,
+            Purpose::Write(data) => {
+                received.await_chain_and_buffer(&self.links, data).await?;
+                return Ok(Answer::new(Kind::Done, head.request, &()));
+            }
+        };
+        let part = DraftPart { handle: head.handle, draft_length, is_from_member };
+        let store = |payload| self.handler.store_draft_part(part, payload);
+        let complete = received.store_along_chain(&self.links, store).await?;
+        if !is_from_member {
+            self.handler.record_draft_times(head.handle, &complete);
+        }
+        Ok(Answer::new(Kind::PartStored, head.request, &pb::PartReplyMeta { complete }))
     }
 }
 

@@ -9,7 +9,7 @@ use gfs_proto::{Result, pb};
 
 use super::push_buffer::PushBuffer;
 use super::read::ReadPlan;
-use super::request::{ApplyRequest, DraftRequest, ExpectedShard, ReadRequest, WriteRequest};
+use super::request::{ApplyRequest, DraftPart, DraftRequest, ExpectedShard, ReadRequest, WriteRequest};
 
 /// Carries out the requests that the data plane receives. All methods may be called concurrently and in any order.
 ///
@@ -49,6 +49,17 @@ pub(crate) trait Handler: Send + Sync + 'static {
     fn store_draft(&self, request: DraftRequest, payload: Payload)
     -> impl Future<Output = Result<()>> + Send;
 
+    /// Stores a part of a long draft on this server. If it was the last missing one, returns when the draft is on the disk. This
+    /// future is dropped if another server fails.
+    fn store_draft_part(
+        &self,
+        part: DraftPart,
+        payload: Payload,
+    ) -> impl Future<Output = Result<Option<pb::CompleteDraft>>> + Send;
+
+    /// Notes how long the servers of a chain took to complete a draft, so that the masters can avoid slow ones.
+    fn record_draft_times(&self, handle: ChunkHandle, complete: &[pb::CompleteDraft]);
+
     /// Checks whether this replica may serve a client's read, and plans which bytes are sent from the file and which
     /// from memory, both under the chunk's lock. `None` if all of the data must be read into memory: the caller then
     /// reserves memory and repeats the call with `request.verify` set. The memory for decoding comes from `buffer`.
@@ -61,8 +72,8 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// Like `read`, for another chunkserver that reads a shard by its stored handle.
     fn read_shard(&self, request: &ReadRequest, expected: &ExpectedShard) -> Result<Option<ReadPlan>>;
 
-    /// Waits until more than `length` bytes of the chunk are committed, or until waiting makes no sense. Unlike the other
-    /// futures, this one may be dropped.
+    /// Waits until more than `length` bytes of the chunk are committed, or until waiting makes no sense. This future may
+    /// be dropped.
     fn until_longer_than(&self, handle: ChunkHandle, length: u32) -> impl Future<Output = ()> + Send;
 
     /// Like `read`, but for another chunkserver that copies this replica to become a member of a grant.

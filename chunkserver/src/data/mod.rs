@@ -35,7 +35,7 @@ pub(crate) use connection_limit::connections_max;
 pub(crate) use handler::Handler;
 pub(crate) use push_buffer::{PushBuffer, Reservation};
 pub(crate) use read::ReadPlan;
-pub(crate) use request::{ApplyRequest, DraftRequest, ExpectedShard, ReadRequest, WriteRequest};
+pub(crate) use request::{ApplyRequest, DraftPart, DraftRequest, ExpectedShard, ReadRequest, WriteRequest};
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use request::fuzz_parse;

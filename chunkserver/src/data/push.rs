@@ -1,13 +1,15 @@
-//! Receives pushed data and forwards it along the chain of servers at the same time (GFS §3.2).
+//! Receives pushed data and forwards it along the chain of servers at the same time (GFS §3.2). The parts of long
+//! drafts travel in the same way.
 
 use std::io;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures::future::join;
 use gfs_proto::frame::{self, Frame, Head, Kind, Payload};
-use gfs_proto::id::{ChunkHandle, DataId};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, DataId};
 use gfs_proto::link::{CALL_TIMEOUT, Forward, Links, Peer};
-use gfs_proto::size::{REPLICATION_MAX, block_pieces};
+use gfs_proto::size::{LONG_DRAFT_BYTES_MAX, REPLICATION_MAX, block_pieces};
 use gfs_proto::{Error, Result, fault, pb};
 use tokio::io::AsyncRead;
 use tokio::time::Instant;
@@ -23,8 +25,39 @@ const PIECE_QUICK: Duration = Duration::from_millis(250);
 
 pub(super) struct Push {
     frame: Frame,
-    data: DataId,
+    purpose: Purpose,
     chain: Vec<pb::Replica>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Purpose {
+    /// A write will refer to the data by this id.
+    Write(DataId),
+    DraftPart {
+        draft_length: u32,
+    },
+}
+
+impl Purpose {
+    fn parse(head: &Head, meta: &pb::PushMeta) -> Result<Self> {
+        if head.kind == Kind::Push {
+            let invalid = || Error::bad_argument("an upload of data has no valid id (a bug in the sender)");
+            return DataId::from_slice(&meta.data_id).map(Self::Write).ok_or_else(invalid);
+        }
+        if head.version != ChunkVersion::NONE.next() {
+            return Err(Error::bad_argument(
+                "the upload of a whole file must be the first write to its chunk",
+            ));
+        }
+        match meta.draft_length {
+            draft_length @ ..=LONG_DRAFT_BYTES_MAX => Ok(Self::DraftPart { draft_length }),
+            size => Err(Error::TooLarge {
+                what: "a draft".into(),
+                size: size.into(),
+                limit: LONG_DRAFT_BYTES_MAX.into(),
+            }),
+        }
+    }
 }
 
 /// A push whose payload has been received; the rest of the chain has not answered yet.
@@ -44,15 +77,14 @@ enum PushedBytes {
 impl Push {
     pub(super) fn parse(frame: &Frame) -> Result<Self> {
         let meta: pb::PushMeta = frame.meta()?;
-        let data = DataId::from_slice(&meta.data_id)
-            .ok_or_else(|| Error::bad_argument("an upload of data has no valid id (a bug in the sender)"))?;
+        let purpose = Purpose::parse(&frame.head, &meta)?;
         if meta.chain.len() >= REPLICATION_MAX as usize {
             return Err(Error::bad_argument("an upload names more chunkservers than a chunk may have"));
         }
         if frame.head.length == 0 {
             return Err(Error::bad_argument("an upload contains no data; this is a bug in the sender"));
         }
-        Ok(Self { frame: frame.clone(), data, chain: meta.chain })
+        Ok(Self { frame: frame.clone(), purpose, chain: meta.chain })
     }
 
     fn handle(&self) -> ChunkHandle {
@@ -129,7 +161,11 @@ impl Push {
         let [next, rest @ ..] = self.chain.as_slice() else {
             return Ok(None);
         };
-        let meta = pb::PushMeta { data_id: self.data.bytes().to_vec().into(), chain: rest.to_vec() };
+        let mut meta = pb::PushMeta { chain: rest.to_vec(), ..Default::default() };
+        match self.purpose {
+            Purpose::Write(data) => meta.data_id = data.bytes().to_vec().into(),
+            Purpose::DraftPart { draft_length } => meta.draft_length = draft_length,
+        }
         let deadline_ms = deadline_for_next_server(self.frame.head.deadline_ms);
         let head = Head { request: 0, deadline_ms, ..self.frame.head.clone() };
         let frame = Frame { crcs: self.frame.crcs.clone(), ..Frame::new(head, &meta) };
@@ -145,12 +181,23 @@ impl Push {
         }
     }
 
-    async fn forward_whole(&self, links: &Links, bytes: &Bytes) -> Result<()> {
-        let Some((peer, frame)) = self.frame_for_next_server().await? else { return Ok(()) };
+    async fn forward_whole(&self, links: &Links, bytes: &Bytes) -> Result<Vec<pb::CompleteDraft>> {
+        let Some((peer, frame)) = self.frame_for_next_server().await? else { return Ok(Vec::new()) };
         let answer = links.call(&peer, frame, vec![bytes.clone()]).await;
         answer
-            .and_then(|(answer, _)| check_push_answer(&answer))
+            .and_then(|(answer, _)| self.parse_answer(&answer))
             .map_err(|error| self.blame_next_server(&peer, error))
+    }
+
+    /// Fails unless the answer confirms that the next servers have the data.
+    fn parse_answer(&self, answer: &Frame) -> Result<Vec<pb::CompleteDraft>> {
+        match (self.purpose, answer.head.kind) {
+            (Purpose::Write(_), Kind::Done) => Ok(Vec::new()),
+            (Purpose::DraftPart { .. }, Kind::PartStored) => Ok(answer.meta::<pb::PartReplyMeta>()?.complete),
+            _ => Err(Error::internal(
+                "the chunkserver to which the data was forwarded sent an unexpected response",
+            )),
+        }
     }
 
     /// Makes the error for the client when the next server has failed. The error names that server.
@@ -170,35 +217,56 @@ impl Push {
 }
 
 impl ReceivedPush {
+    pub(super) fn purpose(&self) -> Purpose {
+        self.push.purpose
+    }
+
     /// Waits for the rest of the chain, then stores the data in the buffer. Data that is still in memory is
     /// stored even if a later server failed.
-    pub(super) async fn await_chain_and_buffer(self, links: &Links) -> Result<()> {
+    pub(super) async fn await_chain_and_buffer(self, links: &Links, data: DataId) -> Result<()> {
         let Self { push, reservation, held } = self;
         let (bytes, rest) = match held {
             PushedBytes::InMemory(bytes) => {
-                let rest = push.forward_whole(links, &bytes).await;
+                let rest = push.forward_whole(links, &bytes).await.map(drop);
                 (bytes, rest)
             }
             PushedBytes::Forwarding(peer, forward) => {
                 let finished = forward.finish().await;
-                let finished =
-                    finished.and_then(|(bytes, answer)| check_push_answer(&answer).map(|()| bytes));
+                let finished = finished.and_then(|(bytes, answer)| push.parse_answer(&answer).map(|_| bytes));
                 (finished.map_err(|error| push.blame_next_server(&peer, error))?, Ok(()))
             }
         };
         fault::try_reach("data::before_push_kept").await?;
         let Frame { head, crcs, .. } = push.frame;
-        reservation.fill(head.handle, push.data, Payload { offset: head.offset, bytes, crcs });
+        reservation.fill(head.handle, data, Payload { offset: head.offset, bytes, crcs });
         rest
     }
-}
 
-/// Fails unless the answer confirms that the next servers have the data.
-fn check_push_answer(answer: &Frame) -> Result<()> {
-    if answer.head.kind == Kind::Done {
-        Ok(())
-    } else {
-        Err(Error::internal("the chunkserver to which the data was forwarded sent an unexpected response"))
+    /// Passes a part to `store` while the rest of the chain stores it. Returns the servers on which it has completed the draft.
+    pub(super) async fn store_along_chain<F: Future<Output = Result<Option<pb::CompleteDraft>>>>(
+        self,
+        links: &Links,
+        store: impl FnOnce(Payload) -> F,
+    ) -> Result<Vec<pb::CompleteDraft>> {
+        let Self { push, reservation: _until_stored, held } = self;
+        let Frame { head, crcs, .. } = &push.frame;
+        let store = |bytes: Bytes| async move {
+            if bytes.len() != head.length as usize {
+                return Err(Error::unavailable("the connection to the next chunkserver failed"));
+            }
+            store(Payload { offset: head.offset, bytes, crcs: crcs.clone() }).await
+        };
+        let (rest, own) = match held {
+            PushedBytes::InMemory(bytes) => {
+                join(push.forward_whole(links, &bytes), store(bytes.clone())).await
+            }
+            PushedBytes::Forwarding(peer, forward) => {
+                let blame = |error| push.blame_next_server(&peer, error);
+                let (own, answer) = forward.finish_while(store).await.map_err(blame)?;
+                (push.parse_answer(&answer).map_err(blame), own)
+            }
+        };
+        Ok(own?.into_iter().chain(rest?).collect())
     }
 }
 

@@ -77,6 +77,14 @@ pub(crate) struct DraftRequest {
     pub(crate) timeout: Duration,
 }
 
+/// Some blocks of a long draft.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct DraftPart {
+    pub(crate) handle: ChunkHandle,
+    pub(crate) draft_length: u32,
+    pub(crate) is_from_member: bool,
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ReadRequest {
     pub(crate) handle: ChunkHandle,

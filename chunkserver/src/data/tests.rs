@@ -118,6 +118,10 @@ impl Handler for Fake {
     async fn store_draft(&self, _: DraftRequest, _: Payload) -> Result<()> {
         Ok(())
     }
+    async fn store_draft_part(&self, _: DraftPart, _: Payload) -> Result<Option<pb::CompleteDraft>> {
+        Ok(Some(pb::CompleteDraft { server: self.server, took_us: 0 }))
+    }
+    fn record_draft_times(&self, _: ChunkHandle, _: &[pb::CompleteDraft]) {}
     async fn read(&self, request: ReadRequest, _: &Arc<PushBuffer>) -> Result<Option<ReadPlan>> {
         if request.handle != CHUNK {
             return Err(Error::NoSuchChunk { handle: request.handle });
@@ -580,7 +584,7 @@ async fn connection_that_stalls_in_a_payload_is_closed() {
     let data = data(&handler);
     let (mut connection, serving) = piped(&data, 0).await;
     let (id, payload) = some_data(1);
-    let meta = pb::PushMeta { data_id: id.bytes().to_vec().into(), chain: Vec::new() };
+    let meta = pb::PushMeta { data_id: id.bytes().to_vec().into(), ..Default::default() };
     let mut head = Head::new(Kind::Push, 1).of_chunk(CHUNK, VERSION);
     head.offset = payload.offset;
     let frame = Frame::with_payload(head, &meta, &payload.bytes);

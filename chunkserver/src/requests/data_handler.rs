@@ -1,6 +1,7 @@
 //! Connects the data plane to the code that serves its requests.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use gfs_proto::access::Gate;
 use gfs_proto::frame::Payload;
@@ -10,7 +11,8 @@ use gfs_proto::{Error, Result, fault, pb};
 
 use super::{coded_read, draft, prefetch, read, waiting_read, write};
 use crate::data::{
-    ApplyRequest, DraftRequest, ExpectedShard, Handler, PushBuffer, ReadPlan, ReadRequest, WriteRequest,
+    ApplyRequest, DraftPart, DraftRequest, ExpectedShard, Handler, PushBuffer, ReadPlan, ReadRequest,
+    WriteRequest,
 };
 use crate::state::groups::Groups;
 use crate::state::server::Chunkserver;
@@ -100,6 +102,21 @@ impl Handler for ReplicaHandler {
             draft::store_and_replicate_draft(server, &request, &payload),
         )
         .await
+    }
+
+    async fn store_draft_part(&self, part: DraftPart, payload: Payload) -> Result<Option<pb::CompleteDraft>> {
+        let server = self.0.for_frame(part.handle)?;
+        if !part.is_from_member {
+            server.shared.traffic.count_written(payload.bytes.len() as u64);
+        }
+        run_with_request_metrics(server, "draft", draft::store_part(server, part, &payload)).await
+    }
+
+    fn record_draft_times(&self, handle: ChunkHandle, complete: &[pb::CompleteDraft]) {
+        let Ok(server) = self.0.for_frame(handle) else { return };
+        let time =
+            |it: &pb::CompleteDraft| (ServerId::from_raw(it.server), Duration::from_micros(it.took_us));
+        server.paces.record_mutation(&complete.iter().map(time).collect::<Vec<_>>(), server.now());
     }
 
     async fn read(&self, request: ReadRequest, buffer: &Arc<PushBuffer>) -> Result<Option<ReadPlan>> {

@@ -12,6 +12,7 @@ pub(crate) mod leader_link;
 pub(crate) mod loaded_chunks;
 pub(crate) mod lock_marks;
 pub(crate) mod member_timings;
+pub(crate) mod partial_drafts;
 pub(crate) mod pending_reports;
 pub(crate) mod pieces;
 pub(crate) mod policy_inbox;

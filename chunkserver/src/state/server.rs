@@ -31,6 +31,7 @@ use crate::state::leader_link::LeaderLink;
 use crate::state::loaded_chunks::{CopiesInProgress, LoadedChunks};
 use crate::state::lock_marks::LockMarks;
 use crate::state::member_timings::MemberTimings;
+use crate::state::partial_drafts::PartialDrafts;
 use crate::state::pending_reports::PendingReports;
 use crate::state::repair_throttle::Throttle;
 use crate::state::session_expiry::ExpiredSessions;
@@ -51,6 +52,7 @@ pub(crate) struct Shared {
     /// Limits the rate at which this server fetches replicas from other servers.
     pub(crate) throttle: Throttle,
     pub(crate) descriptions: DescriptionCache,
+    pub(crate) partial_drafts: PartialDrafts,
     channels: Mutex<BoundedCache<(ServerId, String), Arc<BatchingClient>, CHANNELS_MAX>>,
     /// The running calls that may wait for a disk.
     pub(crate) disk_waits: DiskHangDetector,
@@ -128,6 +130,7 @@ impl Chunkserver {
             has_volumes,
             throttle: Throttle::default(),
             descriptions: DescriptionCache::default(),
+            partial_drafts: PartialDrafts::default(),
             channels: Mutex::default(),
             disk_waits: DiskHangDetector::default(),
             traffic: Default::default(),

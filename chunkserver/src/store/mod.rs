@@ -46,6 +46,7 @@ pub(crate) use replicas::adopt::KnownBlocks;
 pub use replicas::adopt::{Adoption, Origin};
 pub use replicas::copy::{CopyOptions, VersionedChunk};
 pub use replicas::deletions::Deletions;
+pub(crate) use replicas::long_draft::PartialDraft;
 pub(crate) use replicas::prefetch::Prefetched;
 pub(crate) use replicas::read::ReadFrom;
 pub use replicas::read::{FileRange, VerifiedRead};
@@ -279,14 +280,15 @@ impl Store {
     /// as the call returns, and is durable when the returned future (`Ticket`) completes.
     /// Fails with [`Error::VersionMismatch`] if there is a replica of this chunk; otherwise as [`Store::apply`].
     pub fn create_with_content(&self, handle: ChunkHandle, data: Bytes) -> Result<(ReplicaState, Ticket)> {
+        replicas::draft::create_with_content(self.disk_for_draft(handle)?, handle, data)
+    }
+    fn disk_for_draft(&self, handle: ChunkHandle) -> Result<&Arc<Disk>> {
         if let Ok((_, chunk)) = self.find(handle) {
             let asked = ChunkVersion::NONE.next();
             let here = chunk.replica_state().version;
             return Err(Error::VersionMismatch { handle, asked, here });
         }
-        let disk = self.disk_for_new_replica()?;
-        disk.health.note_use();
-        replicas::draft::create_with_content(disk, handle, data)
+        self.disk_for_new_replica().inspect(|disk| disk.health.note_use())
     }
     /// Stores a higher version, durably (guard *version_not_durable*). Repeating the call changes nothing.
     /// Fails with [`Error::VersionMismatch`] if the stored version is higher; [`Error::NoSuchChunk`] if a base
@@ -373,6 +375,10 @@ impl Store {
     pub fn is_in_memory(&self, handle: ChunkHandle, offset: u32, length: u32) -> bool {
         self.find(handle)
             .is_ok_and(|(disk, chunk)| replicas::read::is_in_memory(disk, &chunk, offset, length))
+    }
+    /// Whether [`Store::file_range`] will probably wait for nothing if the range ends here.
+    pub(crate) fn is_open_up_to(&self, handle: ChunkHandle, end: u32) -> bool {
+        self.find(handle).is_ok_and(|(disk, chunk)| replicas::read::is_open_up_to(disk, &chunk, end))
     }
     /// Whole blocks below the chunk's length, to be sent from the file. `offset` and `length` are multiples
     /// of the block size.

@@ -88,6 +88,8 @@ pub use namespace::versions::{LookUpVersion, OldVersions, RemoveVersion, Retain}
 pub use sharing::{NewShareLink, Share, ShareLink, SharedFile, UserAccess};
 pub use transfer::delegated_directory::Claim;
 pub use transfer::download::Download;
+#[doc(hidden)]
+pub use transfer::draft::{Draft, DraftWriter, Replacing};
 pub use transfer::new_file::{BeginFile, NewFile};
 pub use transfer::upload::{Upload, Write};
 pub use undelete::{Restore, Undelete, UndeleteOutcome, Undeleted, UndeletedPath};

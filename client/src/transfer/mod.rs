@@ -3,6 +3,7 @@
 //! May use: `values`, `state`, `namespace`, `file`.
 
 pub(crate) mod delegated_directory;
+pub(crate) mod long_draft;
 pub(crate) mod replace_plan;
 pub(crate) mod small_files;
 pub(crate) mod whole_files;

@@ -26,9 +26,9 @@ use crate::values::changes::MoveOptions;
 use crate::values::entry::Server;
 
 /// How long to wait for a master to choose servers for a draft, before storing the file in several steps.
-const BEGIN_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const BEGIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a server may be silent while it stores a draft.
-const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Up to this size, the client sends a draft to each server itself instead of along a chain. That is faster, but
 /// uses more of the client's bandwidth.
 const SPREAD_BYTES_MAX: usize = 64 * 1024;
@@ -61,12 +61,12 @@ pub(crate) async fn read_up_to_draft_limit(
 }
 
 /// Content that chunkservers have stored, but that no file has yet.
-#[derive(Default)]
-struct StoredDraft {
-    handle: ChunkHandle,
-    servers: Vec<u64>,
-    length: u64,
-    receipt: Bytes,
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StoredDraft {
+    pub(super) handle: ChunkHandle,
+    pub(super) servers: Vec<u64>,
+    pub(super) length: u64,
+    pub(super) receipt: Bytes,
 }
 
 impl Core {
@@ -249,7 +249,7 @@ impl Core {
     }
 
     #[gfs_transport::boxed]
-    async fn publish(
+    pub(crate) async fn publish(
         &self,
         target: &At,
         options: &MoveOptions,
@@ -336,7 +336,7 @@ impl OpenFile {
 }
 
 /// Why a draft was not published.
-enum PublishError {
+pub(crate) enum PublishError {
     /// Nothing was changed: store the file in several steps.
     UseSeveralSteps(Error),
     /// The file can't be made, or the outcome is unknown.

@@ -7,6 +7,7 @@ pub(crate) mod bucket_walk;
 pub(crate) mod confinement;
 pub(crate) mod file_permissions;
 pub(crate) mod guarded_buckets;
+pub(crate) mod new_content;
 pub(crate) mod object_store;
 pub mod private_buckets;
 pub(crate) mod rights;

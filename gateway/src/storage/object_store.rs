@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use gfs_client::fs::{Attributes, Cause, Changes, Error, Gfs, New, User, Version, VersionId};
+use gfs_client::fs::{
+    Attributes, Cause, Changes, Draft, Error, Gfs, New, Replacing, User, Version, VersionId,
+};
 use s3s::dto::{ETag, ETagCondition};
 use s3s::{S3Error, S3Result, s3_error};
 use tokio::sync::OwnedSemaphorePermit;
@@ -16,17 +18,13 @@ use crate::error::{
 use crate::mapping::object_paths::{BucketRoot, ObjectAddress};
 use crate::mapping::stored_metadata::{
     CONTENT, ContentRecord, DirectoryKind, RequestId, StoredHeaders, TAGS, Tags, encode_record, etag_of,
-    random_id,
 };
 use crate::mapping::versions::NewLock;
 use crate::storage::confinement::Confinement;
 use crate::storage::guarded_buckets::GuardedBuckets;
 use crate::storage::private_buckets;
 use crate::transfer::memory_pool::MemoryPool;
-use crate::transfer::upload::{LengthReport, UploadBody, read_body_into_memory, write_body_to_file};
 
-/// Objects of up to this size are stored in one step.
-const SMALL_BYTES: u64 = 1 << 20;
 /// How many times a write is tried if other clients keep changing the object or removing its directory.
 pub(crate) const ATTEMPTS: u32 = 64;
 /// After this many new objects in a row, small ones are stored without a lookup of their key. If a key is taken after
@@ -35,8 +33,6 @@ const NEW_OBJECTS_BEFORE_GUESS: u32 = 16;
 /// Mode bits that let a program run with the rights of its owner or group. New content never gets them.
 const SET_ID: u32 = 0o6000;
 pub(crate) const SET_GID: u32 = 0o2000;
-/// The mode of new objects, and the default of the masters.
-const FILE_MODE: u32 = 0o644;
 
 /// Access to the cluster, with the rights of one user or of the gateway.
 pub(crate) struct ObjectStore {
@@ -150,7 +146,7 @@ pub(crate) struct StoredObject {
 
 impl StoredObject {
     /// An earlier attempt of the request may have stored `file`.
-    fn new(file: &Attributes, sent: ContentRecord) -> Self {
+    pub(super) fn new(file: &Attributes, sent: ContentRecord) -> Self {
         Self { content: ContentRecord::stored_with(file).unwrap_or(sent), version: file.version_id }
     }
 }
@@ -159,6 +155,7 @@ impl StoredObject {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ContentSource<'a> {
     Memory(&'a Bytes),
+    Draft(&'a Draft),
     /// A hidden file with this path and length, which was written in order.
     Hidden(&'a str, u64),
     /// The same, but written in any order.
@@ -199,48 +196,6 @@ impl ObjectStore {
         }
     }
 
-    #[gfs_proto::boxed]
-    pub(crate) async fn store_object(
-        &self,
-        write: ObjectWrite<'_>,
-        body: UploadBody,
-        description: &HeadersAndTags,
-    ) -> S3Result<StoredObject> {
-        let memory =
-            if body.length <= SMALL_BYTES { self.memory.try_reserve_small_object(body.length) } else { None };
-        if memory.is_some() {
-            let (bytes, hashed) = read_body_into_memory(body).await?;
-            let content = ContentRecord::new(hashed, write.request_id);
-            let changes = description.add_to(content.add_to(Changes::new()));
-            let stored = self.publish_object(write, ContentSource::Memory(&bytes), changes).await?;
-            return Ok(StoredObject::new(&stored, content));
-        }
-        self.check_condition_early(write).await?;
-        let staging = self.staging_for(write.address).await?;
-        let private = New::file().changes(Changes::new().mode(0o600));
-        let (hidden, made) = self.create_staged(&staging, &format!("put-{}", random_id()), private).await?;
-        let stored = async {
-            self.check_quotas(&staging, None, body.length_min()).await?;
-            let file = self.fs.file_from_attributes(&made).map_err(to_s3_error)?;
-            // Concurrent uploads must see each other's bytes when they check a quota.
-            let report =
-                if staging.has_quota() { LengthReport::AfterWriting } else { LengthReport::ByCaller };
-            let hashed = write_body_to_file(&file, 0, body, &self.memory, report).await?;
-            let length = hashed.length;
-            self.check_quotas(&staging, Some(made.id), length).await?;
-            let content = ContentRecord::new(hashed, write.request_id);
-            let changes =
-                description.add_to(content.add_to(Changes::new().replication(None).mode(FILE_MODE)));
-            let stored = self.publish_object(write, ContentSource::Hidden(&hidden, length), changes).await?;
-            Ok(StoredObject::new(&stored, content))
-        };
-        let stored = stored.await;
-        if stored.is_err() {
-            self.remove_hidden_best_effort(&hidden).await;
-        }
-        stored
-    }
-
     /// Fails early, before content is sent or parts are copied. The masters check the condition again at the end.
     pub(crate) async fn check_condition_early(&self, write: ObjectWrite<'_>) -> S3Result<()> {
         let ObjectWrite { address, condition, request_id, .. } = write;
@@ -276,10 +231,22 @@ impl ObjectStore {
         source: ContentSource<'_>,
         changes: Changes,
     ) -> S3Result<Attributes> {
+        let published = self.publish_unless_lost(write, source, changes).await?;
+        published.ok_or_else(|| s3_error!(ServiceUnavailable, "the uploaded content has expired: try again"))
+    }
+
+    /// `None` if the source is a draft that can't be used any more.
+    #[gfs_proto::boxed]
+    pub(super) async fn publish_unless_lost(
+        &self,
+        write: ObjectWrite<'_>,
+        source: ContentSource<'_>,
+        changes: Changes,
+    ) -> S3Result<Option<Attributes>> {
         let ObjectWrite { address, condition, request_id, .. } = write;
         let path = address.path();
         let group = match source {
-            ContentSource::Memory(_) => None,
+            ContentSource::Memory(_) | ContentSource::Draft(_) => None,
             ContentSource::Hidden(..) | ContentSource::Assembled(..) => {
                 self.group_of_new_file(address).await?
             }
@@ -305,7 +272,7 @@ impl ObjectStore {
             let mut unchanged = None;
             if let WriteCondition::Replacing(_) | WriteCondition::Unless(_) = condition {
                 if let Some(own) = existing.as_ref().filter(|file| request_id.has_written(file)) {
-                    return Ok(Some(own.clone()));
+                    return Ok(Some(Some(own.clone())));
                 }
                 condition.check(existing.as_ref())?;
                 unchanged = existing.as_ref().map(Attributes::version);
@@ -316,9 +283,12 @@ impl ObjectStore {
             };
             let published = match source {
                 ContentSource::Memory(bytes) if is_new => {
-                    self.fs.write(&path, bytes).changes(changes).only_new().await
+                    self.fs.write(&path, bytes).changes(changes).only_new().await.map(Some)
                 }
-                ContentSource::Memory(_) | ContentSource::Hidden(..) | ContentSource::Assembled(..) => {
+                ContentSource::Memory(_)
+                | ContentSource::Draft(_)
+                | ContentSource::Hidden(..)
+                | ContentSource::Assembled(..) => {
                     self.try_publish_object(&path, source, changes, condition, unchanged).await
                 }
             };
@@ -338,7 +308,7 @@ impl ObjectStore {
                     let Some(existing) = self.look_up_if_present(&path).await? else { return Ok(None) };
                     return request_id
                         .has_written(&existing)
-                        .then_some(Some(existing))
+                        .then_some(Some(Some(existing)))
                         .ok_or_else(precondition_failed);
                 }
                 Err(error) if failed_with!(error, Changed) => {}
@@ -352,7 +322,7 @@ impl ObjectStore {
                     {
                         // The hidden file is gone: an earlier attempt has renamed it, or the upload was aborted.
                         let own = self.look_up(&path).await.ok().filter(|file| request_id.has_written(file));
-                        return own.map(Some).ok_or_else(|| {
+                        return own.map(|own| Some(Some(own))).ok_or_else(|| {
                             s3_error!(NoSuchUpload, "the upload was aborted during the request")
                         });
                     }
@@ -373,15 +343,23 @@ impl ObjectStore {
         changes: Changes,
         condition: &WriteCondition,
         unchanged: Option<Version>,
-    ) -> Result<Attributes, Error> {
+    ) -> Result<Option<Attributes>, Error> {
         let fs = if *condition == WriteCondition::Always { &self.fs } else { &self.long_timeout_fs };
-        match source {
+        let replacing = match unchanged {
+            Some(version) => Replacing::Unchanged(version),
+            None if *condition == WriteCondition::Always => Replacing::Anything,
+            None => Replacing::Nothing,
+        };
+        let published = match source {
+            ContentSource::Draft(draft) => {
+                return fs.publish_draft(draft, self.at(path).await?, replacing, changes).await;
+            }
             ContentSource::Memory(bytes) => {
                 let write = fs.write(self.at(path).await?, bytes).fresh().changes(changes);
-                match unchanged {
-                    Some(version) => write.if_unchanged(version).await,
-                    None if *condition == WriteCondition::Always => write.await,
-                    None => write.only_new().await,
+                match replacing {
+                    Replacing::Unchanged(version) => write.if_unchanged(version).await,
+                    Replacing::Anything => write.await,
+                    Replacing::Nothing => write.only_new().await,
                 }
             }
             ContentSource::Hidden(hidden, length) | ContentSource::Assembled(hidden, length) => {
@@ -391,13 +369,14 @@ impl ObjectStore {
                     .final_length(length);
                 let is_in_order = matches!(source, ContentSource::Hidden(..));
                 let rename = if is_in_order { rename.written_in_order() } else { rename };
-                match unchanged {
-                    Some(version) => rename.replace_if_unchanged(version).await,
-                    None if *condition == WriteCondition::Always => rename.replace().await,
-                    None => rename.await,
+                match replacing {
+                    Replacing::Unchanged(version) => rename.replace_if_unchanged(version).await,
+                    Replacing::Anything => rename.replace().await,
+                    Replacing::Nothing => rename.await,
                 }
             }
-        }
+        };
+        published.map(Some)
     }
 
     /// Makes the missing directories above an object, and returns the deepest one, with the mode that it passes on.

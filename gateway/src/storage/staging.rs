@@ -35,6 +35,7 @@ pub(crate) struct Staging {
     place: String,
     /// The directories from the bucket down to the object that have a quota of bytes.
     limited: Vec<String>,
+    pub(crate) has_bucket: bool,
 }
 
 impl Staging {
@@ -84,6 +85,7 @@ impl ObjectStore {
         let paths = [vec![address.bucket.clone()], address.parent_paths()].concat();
         let found: Vec<Option<(String, Usage)>> =
             stream::iter(paths).map(ask).buffered(LOOKUPS).try_collect().await?;
+        let has_bucket = found.first().is_some_and(Option::is_some);
         let mut above: Vec<(String, Usage)> = found.into_iter().flatten().collect();
         let mut link = None;
         let is_limited = |(_, usage): &(String, Usage)| has_own_quota(usage) || usage.bytes_left.is_some();
@@ -102,7 +104,7 @@ impl ObjectStore {
         let limited = above.into_iter().enumerate().filter_map(|(depth, (path, usage))| {
             usage.bytes_max.or(usage.bytes_left.filter(|_| depth == 0)).map(|_| path)
         });
-        Ok(Staging { address: address.clone(), place, limited: limited.collect() })
+        Ok(Staging { address: address.clone(), place, limited: limited.collect(), has_bucket })
     }
 
     /// Refuses an object of this length if it does not fit into its quotas. The masters check only when a file gets

@@ -190,6 +190,11 @@ impl BodyHasher {
         Self { length: 0, md5: Md5::new(), other, expected: ExpectedChecksums::default() }
     }
 
+    /// How many bytes have been hashed.
+    pub(crate) fn length(&self) -> u64 {
+        self.length
+    }
+
     /// Computes MD5, and the checksum that the request's headers announce. If they announce none, computes `default`.
     pub(crate) fn for_request(
         headers: &HeaderMap,

@@ -120,6 +120,13 @@ impl MemoryPool {
         let permits = u32::try_from(2 * bytes / PERMIT_BYTES + 1).ok()?;
         self.small.clone().try_acquire_many_owned(permits).ok().map(|permits| MemoryReservation { permits })
     }
+    /// Memory for a whole object, and for the unit that is being received. `None` if less than half of the streams' memory would
+    /// stay free.
+    pub(crate) fn try_reserve_whole_object(&self, bytes: u64) -> Option<MemoryReservation> {
+        let permits = u32::try_from(bytes / PERMIT_BYTES).ok()?.checked_add(UNIT)?;
+        let permits = self.streams.clone().try_acquire_many_owned(permits).ok()?;
+        (self.streams.available_permits() >= self.half).then_some(MemoryReservation { permits })
+    }
     /// Memory for all pieces of a download, by their lengths. `None` if less than half of the streams' memory would
     /// stay free.
     pub(crate) fn try_reserve_all_reads(&self, lengths: &[u64]) -> Option<Vec<ReadAllowance>> {

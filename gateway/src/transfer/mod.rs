@@ -4,5 +4,6 @@
 
 pub(crate) mod checksums;
 pub(crate) mod download;
+pub(crate) mod draft;
 pub(crate) mod memory_pool;
 pub(crate) mod upload;

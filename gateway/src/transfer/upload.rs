@@ -32,7 +32,7 @@ impl UploadBody {
 pub(crate) async fn read_body_into_memory(mut body: UploadBody) -> S3Result<(Bytes, BodyDigest)> {
     let length = usize::try_from(body.length).unwrap_or_default();
     let mut bytes = BytesMut::with_capacity(length);
-    while let Some(data) = read_body_piece(&mut body, bytes.len() as u64).await? {
+    while let Some(data) = read_body_piece(&mut body).await? {
         bytes.extend_from_slice(&data);
     }
     Ok((bytes.freeze(), body.hasher.finish_and_verify()?))
@@ -46,6 +46,7 @@ pub(crate) enum LengthReport {
     ByCaller,
 }
 
+/// Writes the rest of a body, from `offset` on.
 pub(crate) async fn write_body_to_file(
     file: &File,
     offset: u64,
@@ -58,7 +59,7 @@ pub(crate) async fn write_body_to_file(
     let mut reservation = memory.reserve_for_upload_or_time_out().await;
     // Until memory can be reserved, write each piece as it arrives.
     while reservation.is_none() && !is_at_end {
-        match read_body_piece(&mut body, position - offset).await? {
+        match read_body_piece(&mut body).await? {
             Some(data) => {
                 let length = data.len() as u64;
                 file.write_at(position, data).await.map_err(to_s3_error)?;
@@ -74,7 +75,7 @@ pub(crate) async fn write_body_to_file(
     let mut waited = Duration::ZERO;
     while !is_at_end {
         let asked = Instant::now();
-        let data = read_body_piece(&mut body, writer.position() - offset).await?;
+        let data = read_body_piece(&mut body).await?;
         waited += asked.elapsed();
         let Some(data) = data else {
             is_at_end = true;
@@ -114,11 +115,10 @@ pub(crate) fn writer_for_reserved_memory(
     writer
 }
 
-/// Reads the next bytes of a body. `received` is the number of bytes received before.
-/// Fails if the body is longer or shorter than announced.
-async fn read_body_piece(body: &mut UploadBody, received: u64) -> S3Result<Option<Bytes>> {
+/// Reads and hashes the next bytes of a body. Fails if the body is longer or shorter than announced.
+pub(super) async fn read_body_piece(body: &mut UploadBody) -> S3Result<Option<Bytes>> {
     let data = body.stream.next().await.transpose().map_err(to_source_error)?;
-    let received = received + data.as_ref().map_or(0, |data| data.len() as u64);
+    let received = body.hasher.length() + data.as_ref().map_or(0, |data| data.len() as u64);
     if received > body.length || data.is_none() && received < body.length_min() {
         return Err(s3_error!(
             IncompleteBody,

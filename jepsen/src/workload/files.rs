@@ -8,9 +8,11 @@ use std::time::Duration;
 use anyhow::Result;
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
-use gfs_client::fs::{self, Attributes, EntryId, Gfs, Version};
+use gfs_client::fs::{self, Attributes, Changes, EntryId, Gfs, Replacing, Version};
 use gfs_client::is_unfinished;
 use gfs_proto::Environment;
+use gfs_proto::path::UNFINISHED_PREFIX;
+use gfs_proto::size::BLOCK_BYTES;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
@@ -30,6 +32,9 @@ const ROUND_STEPS: u64 = 400;
 const BURST_FILES: u64 = 6;
 const BURST_PERCENT: u32 = 6;
 const LENGTHS: std::ops::Range<u64> = 8..3000;
+/// Some files are sent in parts, as the gateway sends large objects.
+const LONG_LENGTHS: std::ops::Range<u64> = 65_537..400_000;
+const LONG_PERCENT: u32 = 6;
 /// Timeout of a call. It outlasts most faults, because each unknown outcome doubles the work of the search.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The content of a refused write is collected after a minute, and the run waits for that. So only with one seed in
@@ -149,7 +154,8 @@ impl Chooser {
 
     fn write(&mut self, name: String, old: Expected, has_content: bool) -> Action {
         self.tag += 1;
-        let length = if has_content { self.dice.random_range(LENGTHS) } else { 0 };
+        let lengths = if self.dice.random_range(0..100) < LONG_PERCENT { LONG_LENGTHS } else { LENGTHS };
+        let length = if has_content { self.dice.random_range(lengths) } else { 0 };
         Action::Write { name, tag: self.tag, length, crc: crc32fast::hash(&content(self.tag, length)), old }
     }
 
@@ -195,11 +201,69 @@ impl Chooser {
 }
 
 fn content(tag: u64, length: u64) -> Vec<u8> {
-    tag.to_le_bytes().into_iter().cycle().take(usize::try_from(length).unwrap_or_default()).collect()
+    // A period of nine bytes, so that no two blocks are equal.
+    let period = tag.to_le_bytes().into_iter().chain([1]);
+    period.cycle().take(usize::try_from(length).unwrap_or_default()).collect()
 }
 
 fn version(id: u64, change: u64) -> fs::Result<Version> {
     format!("{id}-{change}").parse()
+}
+
+fn replacing(old: Expected) -> fs::Result<Replacing> {
+    Ok(match old {
+        Expected::Nothing => Replacing::Nothing,
+        Expected::Version { id, change } => Replacing::Unchanged(version(id, change)?),
+        Expected::Anything | Expected::Id(_) => Replacing::Anything,
+    })
+}
+
+/// As the gateway stores a PUT. `None` if nothing was changed.
+async fn try_write_as_draft(
+    fs: &Gfs,
+    path: &str,
+    content: &[u8],
+    old: Expected,
+) -> fs::Result<Option<Attributes>> {
+    let store = async {
+        let mut writer = fs.begin_draft(path, content.len() as u64).await?;
+        for part in content.chunks(BLOCK_BYTES as usize) {
+            writer = writer.send(part.to_vec().into()).await?;
+        }
+        writer.finish().await
+    };
+    match store.await {
+        Some(draft) => fs.publish_draft(&draft, path, replacing(old)?, Changes::new()).await,
+        None => Ok(None),
+    }
+}
+
+/// As the gateway stores parallel parts: the last one first, so that the others fill a hole. `None` if nothing was changed.
+async fn try_write_backwards(
+    fs: &Gfs,
+    (hidden, path): (&str, &str),
+    content: &[u8],
+    old: Expected,
+) -> fs::Result<Option<Attributes>> {
+    const PART_BYTES: usize = 2 * BLOCK_BYTES as usize;
+    let fill = async {
+        let file = fs.create(hidden).await?;
+        for (index, part) in content.chunks(PART_BYTES).enumerate().rev() {
+            file.write_at((index * PART_BYTES) as u64, part).await?;
+        }
+        fs::Result::<()>::Ok(())
+    };
+    let rename = fs.rename(hidden, path).final_length(content.len() as u64);
+    let renamed = match (fill.await, replacing(old)?) {
+        (Err(_), _) => Ok(None),
+        (Ok(()), Replacing::Nothing) => rename.await.map(Some),
+        (Ok(()), Replacing::Anything) => rename.replace().await.map(Some),
+        (Ok(()), Replacing::Unchanged(seen)) => rename.replace_if_unchanged(seen).await.map(Some),
+    };
+    if !matches!(renamed, Ok(Some(_))) {
+        fs.remove(hidden).forever().await.ok();
+    }
+    renamed
 }
 
 async fn perform(fs: &Gfs, root: &str, call: &Call) -> fs::Result<Reply> {
@@ -207,7 +271,19 @@ async fn perform(fs: &Gfs, root: &str, call: &Call) -> fs::Result<Reply> {
     let path = |name: &str| format!("{directory}/{name}");
     let attributes = match &call.action {
         Action::Write { name, tag, length, old, .. } => {
-            let write = fs.write(path(name), content(*tag, *length));
+            let content = content(*tag, *length);
+            let in_parts = if !LONG_LENGTHS.contains(length) {
+                None
+            } else if tag.is_multiple_of(2) {
+                try_write_as_draft(fs, &path(name), &content, *old).await?
+            } else {
+                let hidden = path(&format!("{UNFINISHED_PREFIX}{tag:016x}"));
+                try_write_backwards(fs, (&hidden, &path(name)), &content, *old).await?
+            };
+            if let Some(file) = in_parts {
+                return Ok(vec![seen(file)]);
+            }
+            let write = fs.write(path(name), content);
             match *old {
                 Expected::Nothing => write.only_new().await?,
                 Expected::Version { id, change } => write.if_unchanged(version(id, change)?).await?,

@@ -362,7 +362,7 @@ fn end_timing(timed: Option<OutgoingCall>, answer: Result<(Frame, Bytes)>) -> Re
 /// Whether a frame uses the connections for large frames. For a read, the length of the answer counts,
 /// because the answer comes on the same connection.
 fn is_large(frame: &Frame) -> bool {
-    frame.head.length > SMALL_BYTES_MAX || frame.head.kind == Kind::Push
+    frame.head.length > SMALL_BYTES_MAX || matches!(frame.head.kind, Kind::Push | Kind::DraftPart)
 }
 
 /// How long the caller of this frame waits.

@@ -17,6 +17,8 @@
 //! appends                  appends across the border of a chunk, beside records and extensions, likewise
 //! prefetch                 a copy that begins before its grant, while clients write, likewise
 //! read-only                a replica that stores versions only in memory, likewise
+//! drafts                   a draft that is sent in parts, likewise
+//! holes                    a write into a hole, which bypasses the log, likewise
 //! blocks                   damaged and unreadable blocks, and their repair, likewise
 //! code [GRANTS]            erasure coding, with late orders, lost disks and restored masters, likewise
 //! walk SECONDS [SEED]      random walks with more versions, requests and faults
@@ -56,7 +58,9 @@ mod config;
 mod delegations;
 mod effect;
 mod fence;
+mod holes;
 mod locks;
+mod long_drafts;
 mod lookups;
 mod new_replicas;
 mod prefetch;
@@ -239,6 +243,14 @@ fn read_only_disk() -> bool {
     judge(&[&[RIGHT], read_only::BUGS].concat(), &["right"], read_only::explore)
 }
 
+fn draft_in_parts() -> bool {
+    judge(&[&[RIGHT], long_drafts::BUGS].concat(), &["right"], long_drafts::explore)
+}
+
+fn write_into_a_hole() -> bool {
+    judge(&[&[RIGHT], holes::BUGS].concat(), &["right"], holes::explore)
+}
+
 fn damaged_blocks() -> bool {
     judge(&[&[RIGHT], blocks::BUGS].concat(), &["right"], blocks::explore)
 }
@@ -284,6 +296,8 @@ fn main() {
         Some("appends") => appends_at_a_border(),
         Some("prefetch") => copy_before_a_grant(),
         Some("read-only") => read_only_disk(),
+        Some("drafts") => draft_in_parts(),
+        Some("holes") => write_into_a_hole(),
         Some("blocks") => damaged_blocks(),
         Some("code") => erasure_coding(word(1).and_then(|grants| grants.parse().ok()).unwrap_or(3)),
         Some("walk") => {
@@ -296,7 +310,7 @@ fn main() {
         }
         _ => {
             println!(
-                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | reports | lookups | appends | prefetch | read-only | blocks | code [GRANTS] | walk SECONDS [SEED]"
+                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | reports | lookups | appends | prefetch | read-only | drafts | holes | blocks | code [GRANTS] | walk SECONDS [SEED]"
             );
             false
         }
@@ -362,6 +376,11 @@ mod tests {
     #[test]
     fn read_only_disks_are_safe_and_every_seeded_bug_is_caught() {
         assert!(read_only_disk());
+    }
+
+    #[test]
+    fn long_drafts_and_fills_are_safe_and_every_seeded_bug_is_caught() {
+        assert!(draft_in_parts() && write_into_a_hole());
     }
 
     #[test]

@@ -15,8 +15,16 @@ fn garbage(random: &SeededRandom) -> Vec<u8> {
     }
     let greeted = bytes.len();
     for _ in 0..random.below(4) {
-        let kinds =
-            [Kind::Push, Kind::Write, Kind::Append, Kind::Apply, Kind::Read, Kind::Outcome, Kind::Done];
+        let kinds = [
+            Kind::Push,
+            Kind::DraftPart,
+            Kind::Write,
+            Kind::Append,
+            Kind::Apply,
+            Kind::Read,
+            Kind::Outcome,
+            Kind::Done,
+        ];
         let kind = kinds[random.below(kinds.len() as u64) as usize];
         let mut head = Head::new(kind, random.bits64()).of_chunk(CHUNK, VERSION);
         head.offset = random.below(1 << 32) as u32;

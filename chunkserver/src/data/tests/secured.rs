@@ -15,9 +15,9 @@ const ROOT: [u8; 32] = [7; 32];
 const EPOCH: u64 = 10;
 /// The version of drafts, so that one chunk access token can serve for all kinds of frames.
 const FIRST: ChunkVersion = ChunkVersion::NONE.next();
-const REQUESTS: [Kind; 9] = {
-    use Kind::{Append, Apply, Committed, Draft, Fetch, Outcome, Push, Read, Write};
-    [Push, Write, Append, Apply, Read, Committed, Fetch, Outcome, Draft]
+const REQUESTS: [Kind; 10] = {
+    use Kind::{Append, Apply, Committed, Draft, DraftPart, Fetch, Outcome, Push, Read, Write};
+    [Push, Write, Append, Apply, Read, Committed, Fetch, Outcome, Draft, DraftPart]
 };
 
 fn policy(mode: Mode) -> pb::AccessPolicy {
@@ -99,8 +99,12 @@ impl Caller {
     /// A valid frame of this kind, for a payload of one byte.
     fn frame(&self, kind: Kind, passes: &ChunkTokens) -> Frame {
         let head = Head::new(kind, 1).of_chunk(CHUNK, FIRST);
-        let mut frame = if kind == Kind::Push {
-            Frame::with_payload(head, &pb::PushMeta { data_id: vec![1; 16].into(), chain: Vec::new() }, b"x")
+        let mut frame = if matches!(kind, Kind::Push | Kind::DraftPart) {
+            Frame::with_payload(
+                head,
+                &pb::PushMeta { data_id: vec![1; 16].into(), ..Default::default() },
+                b"x",
+            )
         } else if kind == Kind::Apply {
             let kind = pb::MutationKind::Write.into();
             Frame::with_payload(head, &pb::ApplyMeta { kind, length: 1, ..Default::default() }, b"x")
@@ -164,7 +168,7 @@ async fn served(
 
 #[tokio::test(start_paused = true)]
 async fn each_caller_is_served_only_its_kinds_of_frames() {
-    use Kind::{Append, Apply, Committed, Draft, Fetch, Outcome, Push, Read, Write};
+    use Kind::{Append, Apply, Committed, Draft, DraftPart, Fetch, Outcome, Push, Read, Write};
     let revoked = Uuid::from_bytes([4; 16]);
     let list = vec![Fingerprint::of(&revoked.bytes()).to_bytes()];
     let (_, data) = guarded(pb::AccessPolicy { revoked: list, ..policy(Mode::Closed) }).await;
@@ -180,12 +184,24 @@ async fn each_caller_is_served_only_its_kinds_of_frames() {
         ("a master", certificate(Role::Master, MEMBER), hello(), none(), &[]),
         ("a revoked chunkserver", server(revoked), hello_of_a_server(), none(), &[]),
         ("a revoked chunkserver as a client", server(revoked), hello(), none(), &[]),
-        ("a chunkserver", server(Uuid::from_bytes([3; 16])), hello_of_a_server(), none(), &[Push, Draft]),
-        ("a member", server(MEMBER), hello_of_a_server(), none(), &[Push, Apply, Committed, Fetch, Draft]),
+        (
+            "a chunkserver",
+            server(Uuid::from_bytes([3; 16])),
+            hello_of_a_server(),
+            none(),
+            &[Push, Draft, DraftPart],
+        ),
+        (
+            "a member",
+            server(MEMBER),
+            hello_of_a_server(),
+            none(),
+            &[Push, Apply, Committed, Fetch, Draft, DraftPart],
+        ),
         ("a reader", TLS, hello(), pass(Right::Read), &[Read]),
         ("a writer", TLS, hello(), pass(Right::Write), &[Push, Write, Append, Outcome]),
         ("both", TLS, hello(), pass(Right::ReadAndWrite), &[Push, Write, Append, Read, Outcome]),
-        ("a drafter", TLS, hello(), pass(Right::Draft), &[Draft]),
+        ("a drafter", TLS, hello(), pass(Right::Draft), &[Draft, DraftPart]),
     ];
     for (name, shown, hello, passes, expected) in callers {
         assert_eq!(served(&data, shown, hello, &passes).await, expected, "{name}");
@@ -212,10 +228,18 @@ async fn chunk_tokens_for_anything_else_are_refused() {
 #[tokio::test(start_paused = true)]
 async fn recorded_frame_is_worthless_on_another_connection() {
     let (_, data) = guarded(pb::AccessPolicy { plain_data: true, ..policy(Mode::Closed) }).await;
-    for kind in [Kind::Push, Kind::Write, Kind::Append, Kind::Read, Kind::Outcome, Kind::Draft] {
+    for kind in
+        [Kind::Push, Kind::Write, Kind::Append, Kind::Read, Kind::Outcome, Kind::Draft, Kind::DraftPart]
+    {
         let mut holder = Caller::connect(&data, None, hello()).await;
-        let frame =
-            holder.frame(kind, &pass(if kind == Kind::Draft { Right::Draft } else { Right::ReadAndWrite }));
+        let frame = holder.frame(
+            kind,
+            &pass(if matches!(kind, Kind::Draft | Kind::DraftPart) {
+                Right::Draft
+            } else {
+                Right::ReadAndWrite
+            }),
+        );
         assert_eq!(holder.send_frame(&frame).await, Verdict::Served);
         assert_eq!(Caller::connect(&data, None, hello()).await.send_frame(&frame).await, Verdict::Refused);
     }
@@ -281,7 +305,7 @@ async fn stranger_gets_no_memory_and_little_time() {
     let (_, data) = guarded(policy(Mode::Closed)).await;
     let mut stranger = Caller::connect(&data, TLS, hello()).await;
     let (id, payload) = some_data(1);
-    let meta = pb::PushMeta { data_id: id.bytes().to_vec().into(), chain: Vec::new() };
+    let meta = pb::PushMeta { data_id: id.bytes().to_vec().into(), ..Default::default() };
     let frame = Frame::with_payload(Head::new(Kind::Push, 1).of_chunk(CHUNK, FIRST), &meta, &payload.bytes);
     stranger.pipe.write_all(&frame.encode().unwrap()).await.unwrap();
     stranger.pipe.write_all(&payload.bytes[..500_000]).await.unwrap();

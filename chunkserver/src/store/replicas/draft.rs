@@ -26,19 +26,13 @@ pub(crate) fn create_with_content(
     handle: ChunkHandle,
     data: Bytes,
 ) -> Result<(ReplicaState, Ticket)> {
-    let version = ChunkVersion::NONE.next();
-    let serial = Serial::default().next();
-    let empty = Meta::empty(version, disk.next_generation());
-    // The commit mark can be set already: nobody reads this replica before the masters have created its file, and
-    // by then the content is committed.
-    let meta = Meta { adopted: version, commit_mark: Some(serial), ..empty };
     let length =
         u32::try_from(data.len()).ok().filter(|length| *length <= disk.options.chunk_bytes_max.raw());
     if let Some(length) = length.filter(|length| disk.packs.accepts(*length)) {
-        let content =
-            Content { length, block_crcs: vec![crc32fast::hash(&data)], serial, ..Content::default() };
-        return create_in_pack(disk, handle, Meta { content, ..meta }, data);
+        return create_in_pack(disk, handle, meta_of_draft(disk, length, vec![crc32fast::hash(&data)]), data);
     }
+    let mut meta = meta_of_draft(disk, 0, Vec::new());
+    let (version, serial) = (meta.version, std::mem::take(&mut meta.content.serial));
     let state = State { meta, ..State::default() };
     let options = AppendOptions { sync_level: SyncLevel::WithNext, ..AppendOptions::without_sync() };
     let added = life_cycle::add_to_disk(disk, handle, state, SMALL_RECORD_BYTES, options)?;
@@ -68,6 +62,20 @@ pub(crate) fn create_with_content(
     }
 }
 
+/// The metadata of a replica whose first mutation has written this content.
+pub(super) fn meta_of_draft(disk: &Disk, length: u32, block_crcs: Vec<u32>) -> Meta {
+    let (version, serial) = (ChunkVersion::NONE.next(), Serial::default().next());
+    let content = Content { length, block_crcs, serial, ..Content::default() };
+    // The commit mark can be set already: nobody reads this replica before the masters have created its file, and
+    // by then the content is committed.
+    Meta {
+        adopted: version,
+        commit_mark: Some(serial),
+        content,
+        ..Meta::empty(version, disk.next_generation())
+    }
+}
+
 /// One record has the replica and its content, so a crash leaves both or neither.
 pub(super) fn create_in_pack(
     disk: &Disk,
@@ -75,19 +83,29 @@ pub(super) fn create_in_pack(
     meta: Meta,
     data: Bytes,
 ) -> Result<(ReplicaState, Ticket)> {
-    let (version, length) = (meta.version, meta.content.length);
+    let length = meta.content.length;
     let place = disk.write_to_pack(Occupant { handle, length }, &data, Reservation::Replica)?;
-    let completion = Completion::default();
-    let ticket = Ticket::new(0, length, completion.clone());
     let state = State { meta: Meta { packed: Some(place), ..meta }, ..State::default() };
-    let summary = state.replica_state(handle);
+    let added = add_durably(disk, handle, state, data);
+    if added.is_err() {
+        blocking(|| disk.free_place(place, length))?;
+    }
+    added
+}
+
+/// Adds a replica with a record that also holds `data`. The ticket completes when that is durable.
+pub(super) fn add_durably(
+    disk: &Disk,
+    handle: ChunkHandle,
+    state: State,
+    data: Bytes,
+) -> Result<(ReplicaState, Ticket)> {
+    let (version, summary) = (state.meta.version, state.replica_state(handle));
+    let completion = Completion::default();
+    let ticket = Ticket::new(0, state.meta.content.length, completion.clone());
     let record_bytes = SMALL_RECORD_BYTES + state.meta.content.encoded_bytes() + data.len();
     let done = Box::new(move |result| completion.finish(result));
     let options = AppendOptions { data, sync_level: SyncLevel::Durable, done: Some(done) };
-    let added = life_cycle::add_to_disk(disk, handle, state, record_bytes, options);
-    if let Ok(Some(_)) = added {
-        return Ok((summary, ticket));
-    }
-    blocking(|| disk.free_place(place, length))?;
-    added.and(Err(Error::VersionMismatch { handle, asked: version, here: version }))
+    let added = life_cycle::add_to_disk(disk, handle, state, record_bytes, options)?;
+    added.map(|_| (summary, ticket)).ok_or(Error::VersionMismatch { handle, asked: version, here: version })
 }

@@ -11,6 +11,7 @@ pub(crate) mod draft;
 pub(crate) mod forget_sessions;
 pub(crate) mod lent_blocks;
 pub(crate) mod life_cycle;
+pub(crate) mod long_draft;
 pub(crate) mod prefetch;
 pub(crate) mod read;
 pub(crate) mod replacement;

@@ -67,9 +67,15 @@ impl Replacement {
 
     /// Counts written bytes, and begins an early sync of the file if one is due.
     pub(crate) fn sync_early_if_due(&self, disk: &Disk, handle: ChunkHandle, bytes: usize) {
-        let Self::File(file) = self else { return };
-        let early_sync = disk.work.early_syncs.lock().record_write(handle, bytes);
-        if early_sync == EarlySync::Now {
+        let is_file = matches!(self, Self::File(_));
+        if is_file && disk.work.early_syncs.lock().record_write(handle, bytes) == EarlySync::Now {
+            self.sync_early(disk);
+        }
+    }
+
+    /// Begins a sync of a file, and doesn't wait for it.
+    pub(crate) fn sync_early(&self, disk: &Disk) {
+        if let Self::File(file) = self {
             disk.work.queue_early_sync_staged(file.file.clone());
         }
     }

@@ -1,6 +1,84 @@
-//! Tests of replicas that have content from the start: the drafts of small files.
+//! Tests of replicas that have content from the start: drafts.
+
+use gfs_proto::frame::Payload;
 
 use super::*;
+
+fn part_of(data: &Bytes, block: usize) -> Payload {
+    let start = block * BLOCK_BYTES as usize;
+    Payload::new(start as u32, data.slice(start..data.len().min(start + BLOCK_BYTES as usize)))
+}
+
+fn store_in_parts(store: &Store, data: &Bytes, blocks: [usize; 4]) -> Result<()> {
+    let mut draft = store.begin_draft(handle(1), data.len() as u32)?;
+    for block in blocks {
+        assert!(!draft.is_whole());
+        draft.write(&part_of(data, block))?;
+    }
+    draft.sync()?.commit()?.1.wait().map(drop)
+}
+
+#[test]
+fn long_draft_syncs_two_files_and_equals_a_short_one() {
+    // The second and the last block are zeros, which stay holes.
+    let mut data = pattern(200_000, 1).to_vec();
+    data[65_536..131_072].fill(0);
+    data[196_608..].fill(0);
+    let data = Bytes::from(data);
+    for blocks in [[0, 1, 2, 3], [3, 2, 1, 0], [2, 0, 3, 1]] {
+        let (memory, files) = memory();
+        let store = open_in(&files, 1).unwrap();
+        let before = memory.sync_count();
+        store_in_parts(&store, &data, blocks).unwrap();
+        assert_eq!(memory.sync_count() - before, 2, "the file and the log");
+        assert_eq!(whole(&store, handle(1)).unwrap(), data);
+        store.create_with_content(handle(2), data.clone()).unwrap().1.wait().unwrap();
+        assert_eq!(store.content(handle(1)).unwrap(), store.content(handle(2)).unwrap());
+    }
+}
+
+#[test]
+fn long_draft_cut_short_by_a_crash_is_absent_or_whole() {
+    let (data, mut outcomes) = (pattern(200_000, 1), BTreeSet::new());
+    for (changes, seed) in (0..16).flat_map(|changes| (0..8).map(move |seed| (changes, seed))) {
+        let (memory, files) = memory();
+        let store = open_in(&files, 1).unwrap();
+        memory.die_after(changes);
+        let acknowledged = store_in_parts(&store, &data, [1, 3, 0, 2]).is_ok();
+        memory.cut_power(&SeededRandom::new(seed));
+        drop(store);
+        memory.die_after(u64::MAX);
+        let store = open_in(&files, 2).unwrap();
+        let exists = store.state(handle(1)).is_ok();
+        assert!(if exists { whole(&store, handle(1)).unwrap() == data } else { !acknowledged }, "{changes}");
+        assert_eq!(memory.paths().iter().any(|path| path.starts_with("/disk/chunks")), exists, "{changes}");
+        outcomes.insert((exists, acknowledged));
+    }
+    assert!(outcomes.contains(&(false, false)) && outcomes.contains(&(true, true)), "{outcomes:?}");
+}
+
+#[test]
+fn bad_parts_are_refused_and_leave_no_file() {
+    let (memory, files) = memory();
+    let (store, data) = (open_in(&files, 1).unwrap(), pattern(200_000, 1));
+    let mut draft = store.begin_draft(handle(1), 200_000).unwrap();
+    draft.write(&part_of(&data, 1)).unwrap();
+    let block = BLOCK_BYTES;
+    for (offset, length) in
+        [(block, block), (0, 2 * block), (1, block - 1), (0, 10), (3 * block, block), (u32::MAX, 1)]
+    {
+        let refused = draft.write(&Payload { offset, bytes: pattern(length as usize, 2), crcs: vec![0; 2] });
+        assert!(matches!(refused, Err(Error::BadContent { .. })), "{length} at {offset}: {refused:?}");
+    }
+    drop(draft);
+    assert!(!memory.paths().iter().any(|path| path.starts_with("/disk/chunks")));
+    let begin = |length| store.begin_draft(handle(1), length).map(drop);
+    assert!(matches!(begin(600 * 1024), Err(Error::OutOfRange { .. })));
+    memory.resize(used(&memory) + 100_000);
+    assert!(matches!(begin(200_000), Err(Error::DiskFull { .. })));
+    store.create(handle(1), version(1)).unwrap();
+    assert!(matches!(begin(70_000), Err(Error::VersionMismatch { .. })));
+}
 
 #[test]
 fn small_draft_is_durable_after_one_sync() {

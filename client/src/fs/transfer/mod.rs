@@ -4,5 +4,6 @@
 
 pub(super) mod delegated_directory;
 pub(super) mod download;
+pub(super) mod draft;
 pub(super) mod new_file;
 pub(super) mod upload;

@@ -232,7 +232,8 @@ impl Gateway {
         offset: u64,
         body: UploadBody,
     ) -> S3Result<PartRecord> {
-        let digest = write_body_to_file(file, offset, body, &self.store.memory, LengthReport::ByCaller).await?;
+        let digest =
+            write_body_to_file(file, offset, body, &self.store.memory, LengthReport::ByCaller).await?;
         if staging.has_quota() {
             // The part must count before the client sends the next one.
             file.report_length().await.map_err(to_no_such_upload_or_s3_error)?;

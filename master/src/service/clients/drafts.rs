@@ -37,11 +37,15 @@ impl pb::drafts_server::Drafts for FileService {
         let mut drafts = Vec::with_capacity(handles.len());
         for together in handles.chunks(PLACED_TOGETHER) {
             let (members, _) = place_new_chunk(&self.context, goal, &late)?;
+            let takes_parts = self.context.soft.with(|cluster, _, _| {
+                members.iter().all(|id| cluster.servers.get(id).is_some_and(|it| it.knows_parts_and_xxh3))
+            });
             let servers: Vec<_> =
                 members.into_iter().map(|server| self.context.soft.describe_server(server)).collect();
             let draft = |handle: &ChunkHandle| pb::Draft {
                 handle: handle.raw(),
                 servers: servers.clone(),
+                takes_parts,
                 ..Default::default()
             };
             drafts.extend(together.iter().map(draft));

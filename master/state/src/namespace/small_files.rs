@@ -166,7 +166,7 @@ pub(crate) fn publish_into_empty_file(
     Ok(Applied::Entry { entry: new })
 }
 
-/// How many replicas a new file at this address gets. If the directory does not exist yet, this is a guess.
+/// How many replicas a new file at this address gets. If the directory does not exist yet, the nearest one above decides.
 /// The address may also be that of an existing empty file.
 pub fn replication_at(view: &dyn View, at: &Address, replication: u32) -> Result<u32, Rejected> {
     if replication > 0 {
@@ -177,8 +177,9 @@ pub fn replication_at(view: &dyn View, at: &Address, replication: u32) -> Result
     {
         return Ok(file.replication);
     }
-    let directory = at.path.split().map(|(path, _)| Address { base: at.base, path, follow: true });
-    let found = directory.and_then(|directory| path_walk::look_up(view, &directory).ok());
+    let parent =
+        |at: &Address| at.path.split().map(|(path, _)| Address { base: at.base, path, follow: true });
+    let found = std::iter::successors(parent(at), parent).find_map(|at| path_walk::look_up(view, &at).ok());
     match found {
         Some(directory) => directory_sums::inherited_replication(
             view,

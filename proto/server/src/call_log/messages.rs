@@ -20,6 +20,7 @@ pub(super) fn messages_of(call: &str) -> Option<[&'static str; 2]> {
         Kind::Committed => Some(["CommittedMeta", "CommittedReplyMeta"]),
         Kind::Outcome => Some(["WriteMeta", "OutcomeReplyMeta"]),
         Kind::Draft => Some(["DraftMeta", ""]),
+        Kind::DraftPart => Some(["PushMeta", "PartReplyMeta"]),
         Kind::Hello
         | Kind::Done
         | Kind::Wrote
@@ -28,6 +29,7 @@ pub(super) fn messages_of(call: &str) -> Option<[&'static str; 2]> {
         | Kind::CommittedIs
         | Kind::OutcomeIs
         | Kind::Working
+        | Kind::PartStored
         | Kind::Failed => None,
     };
     schema::messages_of(call).or_else(|| of_frame(Kind::ALL.into_iter().find(|kind| kind.name() == call)?))

@@ -97,6 +97,7 @@ impl Links {
         let meta = pb::PushMeta {
             data_id: data.bytes().to_vec().into(),
             chain: rest.iter().map(pb::Replica::from).collect(),
+            draft_length: 0,
         };
         let mut head = with_deadline(Head::new(Kind::Push, 0), timeout).of_chunk(handle, ChunkVersion::NONE);
         head.offset = payload.offset;
@@ -125,6 +126,26 @@ impl Links {
         let frame = frame_for_payload(head, &meta, payload);
         let (frame, _) = self.call_allowing_slow_link(server, frame, vec![payload.bytes.clone()]).await?;
         decode_answer(&frame, Kind::Done)
+    }
+
+    /// Sends a part of a long draft along a chain of servers. Returns those that now have the whole draft on their disks.
+    ///
+    /// Must not be repeated, and fails as [`Links::push`] does.
+    pub async fn store_draft_part(
+        &self,
+        chain: &[Peer],
+        handle: ChunkHandle,
+        draft_length: u32,
+        part: &Payload,
+        timeout: Duration,
+    ) -> Result<Vec<pb::CompleteDraft>> {
+        let (first, rest) = chain.split_first().ok_or_else(|| Error::internal("a draft has no servers"))?;
+        let chain = rest.iter().map(pb::Replica::from).collect();
+        let meta = pb::PushMeta { chain, draft_length, ..Default::default() };
+        let head = Head { offset: part.offset, ..with_deadline(Head::new(Kind::DraftPart, 0), timeout) };
+        let frame = frame_for_payload(head.of_chunk(handle, ChunkVersion::NONE.next()), &meta, part);
+        let (frame, _) = self.call_allowing_slow_link(first, frame, vec![part.bytes.clone()]).await?;
+        decode_answer(&frame, Kind::PartStored).map(|meta: pb::PartReplyMeta| meta.complete)
     }
 
     /// Asks the primary to write at `offset` of the chunk.

@@ -109,6 +109,12 @@ impl Forward {
     /// Call after the last piece. Waits until all pieces are written, and returns them joined, with the server's
     /// answer.
     pub async fn finish(self) -> Result<(Bytes, Frame)> {
+        self.finish_while(std::future::ready).await
+    }
+
+    /// Like [`Forward::finish`], but passes the joined pieces to `work` while the server has yet to answer. If the connection
+    /// fails, `work` may get only some of them, or be dropped.
+    pub async fn finish_while<F: Future>(self, work: impl FnOnce(Bytes) -> F) -> Result<(F::Output, Frame)> {
         let Self { call, ends: PieceSender { pieces, mut written }, timeout, callee } = self;
         // The call counts from here: until now it has waited for the pieces, which is not the fault of the next link.
         let timed = OutgoingCall::begin(None, Kind::Push.name(), &callee);
@@ -121,9 +127,9 @@ impl Forward {
             }
             gfs_types::buffer::freeze(whole)
         };
-        let (whole, (answer, _)) = tokio::try_join!(async { Ok(whole.await) }, async {
+        let (done, (answer, _)) = tokio::try_join!(async { Ok(work(whole.await).await) }, async {
             end_timing(timed, call.wait_for_answer(timeout).await)
         })?;
-        Ok((whole, answer))
+        Ok((done, answer))
     }
 }

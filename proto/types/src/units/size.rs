@@ -25,6 +25,8 @@ pub const PAYLOAD_BYTES_MAX: u32 = 16 * 1024 * 1024;
 /// Longest file that is stored as a draft, in one request. A longer file is stored in several steps, while
 /// its source is still being read.
 pub const DRAFT_BYTES_MAX: u32 = 1024 * 1024;
+/// Longest draft that is sent in parts. Its sender keeps it in memory, to store it in another way after a failure.
+pub const LONG_DRAFT_BYTES_MAX: u32 = 32 * 1024 * 1024;
 /// Maximum number of files that one call makes or looks up.
 pub const GROUP_MAX: usize = 64;
 /// Maximum number of replicas that one order deletes. A chunkserver needs far less than the order's timeout for them.

@@ -59,6 +59,9 @@ pub enum Kind {
     /// Client or chunkserver to a member: the content of a new chunk, before its file exists (`DraftMeta`,
     /// payload). Sent only to peers whose greeting has `drafts`; answered by `Done`.
     Draft = 10,
+    /// Whole blocks of a long draft, for a chain of servers (`PushMeta`, payload). Sent only if the masters say that all of them
+    /// take it; answered by `PartStored`.
+    DraftPart = 11,
     /// Answer without metadata.
     Done = 64,
     /// Answer to `Write` and `Append` (`WriteReplyMeta`).
@@ -74,12 +77,14 @@ pub enum Kind {
     /// Sign of life: the server is still working on a request of this connection. Sent every second, only to
     /// peers whose greeting has `signs_of_life`.
     Working = 70,
+    /// Answer to `DraftPart` (`PartReplyMeta`).
+    PartStored = 71,
     /// Error answer to any request: the metadata is [`Error::to_wire`].
     Failed = 127,
 }
 
 impl Kind {
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::Hello,
         Self::Push,
         Self::Write,
@@ -90,6 +95,7 @@ impl Kind {
         Self::Fetch,
         Self::Outcome,
         Self::Draft,
+        Self::DraftPart,
         Self::Done,
         Self::Wrote,
         Self::Applied,
@@ -97,6 +103,7 @@ impl Kind {
         Self::CommittedIs,
         Self::OutcomeIs,
         Self::Working,
+        Self::PartStored,
         Self::Failed,
     ];
 
@@ -114,6 +121,7 @@ impl Kind {
             Self::Fetch => "Fetch",
             Self::Outcome => "Outcome",
             Self::Draft => "Draft",
+            Self::DraftPart => "DraftPart",
             _ => "Frame",
         }
     }

@@ -35,7 +35,7 @@ pub const fn sender_of(kind: Kind) -> Sender {
         Kind::Read => Sender::Holder(&[Right::Read, Right::ReadAndWrite]),
         Kind::Write | Kind::Append | Kind::Outcome => Sender::Holder(WRITERS),
         Kind::Push => Sender::HolderOrChunkserver(WRITERS),
-        Kind::Draft => Sender::HolderOrChunkserver(&[Right::Draft]),
+        Kind::Draft | Kind::DraftPart => Sender::HolderOrChunkserver(&[Right::Draft]),
         Kind::Apply | Kind::Fetch | Kind::Committed => Sender::Member,
         Kind::Done
         | Kind::Wrote
@@ -44,6 +44,7 @@ pub const fn sender_of(kind: Kind) -> Sender {
         | Kind::CommittedIs
         | Kind::OutcomeIs
         | Kind::Working
+        | Kind::PartStored
         | Kind::Failed => Sender::Nobody,
     }
 }
@@ -105,9 +106,12 @@ fn allows(terms: &Terms, peers: &PeerDigest, frame: &Frame) -> bool {
         return false;
     }
     let are_named = |others: &[pb::Replica]| others.is_empty() || digest_of_peers(others.iter()) == *peers;
+    let is_chain_named = || frame.meta::<pb::PushMeta>().is_ok_and(|meta| are_named(&meta.chain));
     if head.kind == Kind::Push {
         // No version check for a push: pushed data changes nothing until a write, which is checked, refers to it.
-        frame.meta::<pb::PushMeta>().is_ok_and(|meta| are_named(&meta.chain))
+        is_chain_named()
+    } else if head.kind == Kind::DraftPart {
+        head.version == terms.version && is_chain_named()
     } else if head.kind == Kind::Draft {
         head.version == terms.version
             && frame.meta::<pb::DraftMeta>().is_ok_and(|meta| are_named(&meta.others))

@@ -46,13 +46,13 @@ fn chunk_token_encoding_is_stable() {
 
 #[test]
 fn each_right_allows_only_its_kinds_of_frames() {
-    use Kind::{Append, Draft, Outcome, Push, Read, Write};
+    use Kind::{Append, Draft, DraftPart, Outcome, Push, Read, Write};
     for right in Right::ALL {
         let expected: &[Kind] = match right {
             Right::Read => &[Read],
             Right::Write => &[Push, Write, Append, Outcome],
             Right::ReadAndWrite => &[Push, Write, Append, Read, Outcome],
-            Right::Draft => &[Draft],
+            Right::Draft => &[Draft, DraftPart],
         };
         let terms = Terms { right, ..TERMS };
         let allowed: Vec<Kind> =
@@ -87,6 +87,7 @@ fn data_is_forwarded_only_to_the_named_addresses() {
         assert_eq!(admits(TERMS, head(Kind::Push), &push), is_allowed, "{push:?}");
         let (draft, terms) = (pb::DraftMeta { others }, Terms { right: Right::Draft, ..TERMS });
         assert_eq!(admits(terms, head(Kind::Draft), &draft), is_allowed, "{draft:?}");
+        assert_eq!(admits(terms, head(Kind::DraftPart), &push), is_allowed, "{push:?}");
     }
 }
 
