@@ -40,7 +40,7 @@ pub(super) async fn plan_replica_read(
     let mut asked = None;
     for _ in 0..CHECKS_MAX {
         let check = |state: &mut State| check_and_plan_read(server, &chunk, state, request, asked.take());
-        match run_read_locked(server, &chunk, is_quick_to_read(server, request), check)? {
+        match run_read_locked(server, &chunk, is_quick_to_plan(server, request), check)? {
             ReadStep::Plan(plan) => return Ok(plan),
             ReadStep::Ask(primary, version) => {
                 let answer = server.links.ask_committed(&primary, chunk.handle, version, ASK_TIMEOUT).await;
@@ -86,6 +86,16 @@ pub(super) fn run_read_locked<T>(
 pub(super) fn is_quick_to_read(server: &Chunkserver, request: &ReadRequest) -> bool {
     let ReadRequest { handle, offset, length, .. } = *request;
     length == 0 || (length <= QUICK_BYTES_MAX && server.store.is_in_memory(handle, offset, length))
+}
+
+/// The plan for whole blocks reads none of them: they are sent from the file.
+fn is_quick_to_plan(server: &Chunkserver, request: &ReadRequest) -> bool {
+    let ReadRequest { handle, offset, length, verify, .. } = *request;
+    let is_sent_from_file =
+        !verify && offset.is_multiple_of(BLOCK_BYTES) && length.is_multiple_of(BLOCK_BYTES);
+    // If the chunk ends before the range does, its last block is read.
+    (is_sent_from_file && server.store.is_open_up_to(handle, offset.saturating_add(length)))
+        || is_quick_to_read(server, request)
 }
 
 /// Checks whether a read is allowed, and plans its answer. The caller holds the chunk's lock.
