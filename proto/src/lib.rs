@@ -24,7 +24,9 @@ pub use gfs_types::{
 pub mod access {
     pub use gfs_server_support::access::ChunkTokenCheck as PassCheck;
     pub use gfs_server_support::access::*;
-    pub use gfs_transport::tls::{TokenNet, crypto_provider, is_handshake_of_a_server, token_net};
+    pub use gfs_transport::tls::{
+        TokenNet, crypto_provider, is_handshake_of_a_server, same_machine, token_net,
+    };
     pub use gfs_types::access::*;
     pub use gfs_types::access::{secured_error as closed_error, server_chunk_token_key as server_pass_key};
 

@@ -245,6 +245,16 @@ impl Connection {
         Self { origin: Origin { credential, is_encrypted: true, ..plain.origin }, ..plain }
     }
 
+    /// A connection that counts as encrypted, because a handshake has shown that it runs only through the kernel.
+    pub(crate) fn proved_private(self, credential: Credential) -> Self {
+        Self { origin: Origin { credential, is_encrypted: true, ..self.origin }, ..self }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn can_send_files_directly(&self) -> bool {
+        self.stream.tcp().is_some()
+    }
+
     /// Makes reads fail when `group` is cancelled.
     pub fn ending_with(self, group: &CancellationToken) -> Self {
         // Use a child token: otherwise all connections of a group would take the same lock at each read.

@@ -6,6 +6,7 @@
 //! May use: `net`.
 
 pub mod chain;
+pub mod same_machine;
 
 use std::io;
 use std::sync::Arc;
@@ -29,10 +30,13 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use self::chain::{DOMAIN, Untrusted, verify_chain};
+use self::same_machine::End;
 use crate::net::{Connection, Listener, Net, Stream};
 
 /// The ALPN name for connections that send a [`pb::Preface`] after the handshake. Monitoring systems use HTTPS instead.
 const PROTOCOL: &[u8] = b"gfs/1";
+/// Like [`PROTOCOL`], but the server answers the preface with one byte: 1 if both go on without encryption ([`same_machine`]).
+const LOCAL_PROTOCOL: &[u8] = b"gfs-local/1";
 /// The TLS server name (SNI) that a server sends when it connects to another. Clients send [`DOMAIN`].
 const NAME_AMONG_SERVERS: &str = "server.gfs.invalid";
 /// The first byte of a TLS connection.
@@ -54,6 +58,15 @@ impl Stream for TlsStream<Transport> {
     fn socket(&self) -> Option<&TcpStream> {
         self.get_ref().0.get_ref().socket()
     }
+}
+
+fn protocols(local_secret: Option<&str>) -> Vec<Vec<u8>> {
+    local_secret.map(|_| LOCAL_PROTOCOL).into_iter().chain([PROTOCOL]).map(<[u8]>::to_vec).collect()
+}
+
+/// The connection below TLS. Neither side has sent anything after the answer to the preface.
+fn without_encryption(transport: Transport, credential: Credential) -> Connection {
+    transport.into_inner().proved_private(credential)
 }
 
 /// Whether these first bytes of a connection come from a server that has a certificate.
@@ -147,6 +160,10 @@ pub struct ServerTls {
 impl ServerTls {
     /// `key` is the private key, in PKCS #8.
     pub fn new(key: &[u8], chain: &[Bytes]) -> Result<Self> {
+        Self::with_local_secret(key, chain, same_machine::secret())
+    }
+
+    fn with_local_secret(key: &[u8], chain: &[Bytes], local_secret: Option<&'static str>) -> Result<Self> {
         let chain = || chain.iter().map(|der| CertificateDer::from(der.to_vec())).collect();
         let key = || PrivateKeyDer::Pkcs8(key.to_vec().into());
         let proof = KeyProof::new();
@@ -154,9 +171,13 @@ impl ServerTls {
             .with_protocol_versions(&[&rustls::version::TLS13])
             .and_then(|config| config.with_client_cert_verifier(proof).with_single_cert(chain(), key()))
             .map_err(Error::internal)?;
-        config.alpn_protocols = vec![PROTOCOL.to_vec(), b"http/1.1".to_vec(), b"h2".to_vec()];
+        config.alpn_protocols =
+            [protocols(local_secret), vec![b"http/1.1".to_vec(), b"h2".to_vec()]].concat();
         config.send_tls13_tickets = 0;
-        Ok(Self { connector: Connector::new(Some((chain(), key())))?, acceptor: Arc::new(config).into() })
+        Ok(Self {
+            connector: Connector::new(Some((chain(), key())), local_secret)?,
+            acceptor: Arc::new(config).into(),
+        })
     }
 
     /// Answers a handshake, and reads the client's credential. A certificate of another CA counts as none.
@@ -169,17 +190,28 @@ impl ServerTls {
         let session = stream.get_ref().1;
         let server = session.peer_certificates().and_then(|chain| verify_chain(chain, trusted, None).ok());
         let mut credential = server.map_or(Credential::None, Credential::Server);
-        if session.alpn_protocol() == Some(PROTOCOL) {
+        let local_secret =
+            self.connector.local_secret.filter(|_| session.alpn_protocol() == Some(LOCAL_PROTOCOL));
+        if local_secret.is_some() || session.alpn_protocol() == Some(PROTOCOL) {
             let length = stream.read_u16().await?;
             if length > PREFACE_BYTES_MAX {
                 return Err(io::ErrorKind::InvalidData.into());
             }
             let mut bytes = vec![0; length.into()];
             stream.read_exact(&mut bytes).await?;
-            let pb::Preface { secret, acting_for } = Message::decode(&bytes[..])?;
+            let pb::Preface { secret, acting_for, same_machine } = Message::decode(&bytes[..])?;
             if !secret.is_empty() {
                 let acting_for = (!acting_for.is_empty()).then(|| acting_for.into());
                 credential = Credential::Secret { hash: Fingerprint::of(&secret), acting_for };
+            }
+            if let Some(secret) = local_secret {
+                let proof = same_machine::proof(secret, stream.get_ref().0.get_ref(), End::Server);
+                let is_local = proof.is_some_and(|proof| proof.to_bytes() == same_machine);
+                stream.write_u8(is_local.into()).await?;
+                stream.flush().await?;
+                if is_local {
+                    return Ok(without_encryption(stream.into_inner().0, credential));
+                }
             }
         }
         Ok(Connection::encrypted(Box::new(TlsStream::from(stream)), peer, credential))
@@ -190,13 +222,21 @@ impl ServerTls {
 pub struct Connector {
     connector: TlsConnector,
     name: &'static str,
+    local_secret: Option<&'static str>,
 }
 
 /// A finished TLS handshake with a server whose certificate chain is not verified yet.
-pub struct Handshake(tokio_rustls::client::TlsStream<Transport>);
+pub struct Handshake {
+    stream: tokio_rustls::client::TlsStream<Transport>,
+    /// Set if the server has one too.
+    local_secret: Option<&'static str>,
+}
 
 impl Connector {
-    fn new(own: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>) -> Result<Self> {
+    fn new(
+        own: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
+        local_secret: Option<&'static str>,
+    ) -> Result<Self> {
         let proof = KeyProof::new();
         // Offer only X25519. If P-384 is offered too, servers choose it, and a handshake takes milliseconds longer.
         let provider =
@@ -212,9 +252,9 @@ impl Connector {
             }
             None => (config.with_no_client_auth(), DOMAIN),
         };
-        config.alpn_protocols = vec![PROTOCOL.to_vec()];
+        config.alpn_protocols = protocols(local_secret);
         config.resumption = rustls::client::Resumption::disabled();
-        Ok(Self { connector: Arc::new(config).into(), name })
+        Ok(Self { connector: Arc::new(config).into(), name, local_secret })
     }
 
     pub async fn shake_hands(&self, plain: Connection) -> io::Result<Handshake> {
@@ -223,23 +263,37 @@ impl Connector {
             |session: &mut rustls::ClientConnection| session.set_buffer_limit(Some(BUFFER_BYTES));
         let plain = Transport::with_capacity(READ_AHEAD_BYTES, plain);
         let shaking = self.connector.connect_with(name, plain, limit_buffer);
-        Ok(Handshake(tokio::time::timeout(HANDSHAKE_TIMEOUT, shaking).await??))
+        let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, shaking).await??;
+        let local_secret =
+            self.local_secret.filter(|_| stream.get_ref().1.alpn_protocol() == Some(LOCAL_PROTOCOL));
+        Ok(Handshake { stream, local_secret })
     }
 }
 
 impl Handshake {
     pub fn verify(&self, trusted: &[Fingerprint], now: Option<UnixMs>) -> Result<ServerIdentity, Untrusted> {
-        verify_chain(self.0.get_ref().1.peer_certificates().unwrap_or_default(), trusted, now)
+        verify_chain(self.stream.get_ref().1.peer_certificates().unwrap_or_default(), trusted, now)
     }
 
-    pub async fn finish(mut self, server: ServerIdentity, preface: &pb::Preface) -> io::Result<Connection> {
-        let preface = preface.encode_to_vec();
+    pub async fn finish(self, server: ServerIdentity, preface: &pb::Preface) -> io::Result<Connection> {
+        let Self { mut stream, local_secret } = self;
+        let plain = stream.get_ref().0.get_ref();
+        let (peer, proof) =
+            (plain.peer(), local_secret.and_then(|it| same_machine::proof(it, plain, End::Client)));
+        let same_machine = proof.map(|proof| proof.to_bytes()).unwrap_or_default();
+        let preface = pb::Preface { same_machine, ..preface.clone() }.encode_to_vec();
         let length = u16::try_from(preface.len()).ok().filter(|length| *length <= PREFACE_BYTES_MAX);
         let length = length.ok_or_else(|| login_error("the name of the user is too long".to_owned()))?;
-        self.0.write_all(&[&length.to_be_bytes()[..], &preface].concat()).await?;
-        self.0.flush().await?;
-        let peer = self.0.get_ref().0.get_ref().peer();
-        Ok(Connection::encrypted(Box::new(TlsStream::from(self.0)), peer, Credential::Server(server)))
+        stream.write_all(&[&length.to_be_bytes()[..], &preface].concat()).await?;
+        stream.flush().await?;
+        let credential = Credential::Server(server);
+        if local_secret.is_some()
+            && tokio::time::timeout(HANDSHAKE_TIMEOUT, stream.read_u8()).await?? == 1
+            && proof.is_some()
+        {
+            return Ok(without_encryption(stream.into_inner().0, credential));
+        }
+        Ok(Connection::encrypted(Box::new(TlsStream::from(stream)), peer, credential))
     }
 }
 
@@ -272,7 +326,7 @@ pub fn token_net(inner: Arc<dyn Net>, tokens: Vec<Token>, acting_for: Option<&st
         tokens.into_iter().map(|token| Login { trusted: token.authorities.clone(), token: Some(token) });
     Ok(Arc::new(TokenNet {
         inner,
-        connector: Connector::new(None)?,
+        connector: Connector::new(None, same_machine::secret())?,
         acting_for: acting_for.unwrap_or_default().to_owned(),
         clock: Some(Arc::new(SystemClock::new())),
         logins: Mutex::new(logins.collect()),
@@ -288,7 +342,13 @@ impl TokenNet {
     ) -> Result<Self> {
         let token = secret.map(Token::from_secret_bytes);
         let logins = Mutex::new(vec![Login { token, trusted }]);
-        Ok(Self { inner, connector: Connector::new(None)?, acting_for: String::new(), clock: None, logins })
+        Ok(Self {
+            inner,
+            connector: Connector::new(None, same_machine::secret())?,
+            acting_for: String::new(),
+            clock: None,
+            logins,
+        })
     }
 
     /// The token of the cluster that was reached, as it was given. Before the first connection, the first token.
@@ -347,6 +407,7 @@ impl TokenNet {
             preface = pb::Preface {
                 secret: token.secret_bytes().to_vec().into(),
                 acting_for: self.acting_for.clone(),
+                ..preface
             };
         }
         handshake.finish(server, &preface).await
@@ -375,18 +436,66 @@ mod tests {
     use rustls::{HandshakeKind, NamedGroup};
 
     use super::*;
+    use crate::net::TcpNet;
 
-    #[tokio::test]
-    async fn handshake_uses_x25519_without_a_second_try() {
+    fn server(local_secret: Option<&'static str>) -> ServerTls {
         let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate =
             rcgen::CertificateParams::new([DOMAIN.to_owned()]).unwrap().self_signed(&key).unwrap();
         let chain = [Bytes::copy_from_slice(certificate.der())];
-        let server = ServerTls::new(&key.serialize_der(), &chain).unwrap();
+        ServerTls::with_local_secret(&key.serialize_der(), &chain, local_secret).unwrap()
+    }
+
+    /// Both ends of a TCP connection.
+    async fn pair() -> (Connection, Connection) {
+        let mut listener = TcpNet.listen("127.0.0.1:0").await.unwrap();
+        let address = listener.local_address().unwrap().to_string();
+        tokio::try_join!(TcpNet.connect(&address), listener.accept()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn encryption_ends_only_between_direct_peers_with_one_secret() {
+        let (ours, other) = (Some("ours"), Some("other"));
+        for (client, listening, is_relayed, is_plain) in [
+            (ours, ours, false, true),
+            (ours, ours, true, false),
+            (ours, other, false, false),
+            (ours, None, false, false),
+            (None, ours, false, false),
+        ] {
+            let (opened, mut accepted) = pair().await;
+            if is_relayed {
+                let (mut onward, end) = pair().await;
+                let mut relay = std::mem::replace(&mut accepted, end);
+                tokio::spawn(async move { tokio::io::copy_bidirectional(&mut relay, &mut onward).await });
+            }
+            let (client_tls, server_tls) = (server(client), server(listening));
+            let identity = ServerIdentity {
+                role: Role::Chunkserver,
+                uuid: gfs_types::id::Uuid::from_bytes([1; 16]),
+                key: Fingerprint::of(b"key"),
+            };
+            let opening = async {
+                let handshake = client_tls.connector.shake_hands(opened).await?;
+                handshake.finish(identity, &pb::Preface::default()).await
+            };
+            let (mut opened, mut accepted) =
+                tokio::try_join!(opening, server_tls.accept(accepted, &[])).unwrap();
+            opened.write_u64(7).await.and(opened.flush().await).unwrap();
+            assert_eq!(accepted.read_u64().await.unwrap(), 7);
+            let ends = [opened.can_send_files_directly(), accepted.can_send_files_directly()];
+            assert_eq!(ends, [is_plain; 2], "{client:?} to {listening:?}, relayed: {is_relayed}");
+            assert_eq!(opened.credential(), &Credential::Server(identity));
+        }
+    }
+
+    #[tokio::test]
+    async fn handshake_uses_x25519_without_a_second_try() {
+        let server = server(None);
         let (ours, theirs) = tokio::io::duplex(BUFFER_BYTES);
         let shaking = server.connector.shake_hands(Connection::new(Box::new(ours), None));
         let (handshake, _accepted) = tokio::try_join!(shaking, server.acceptor.accept(theirs)).unwrap();
-        let session = handshake.0.get_ref().1;
+        let session = handshake.stream.get_ref().1;
         let group = session.negotiated_key_exchange_group().map(|group| group.name());
         assert_eq!((group, session.handshake_kind()), (Some(NamedGroup::X25519), Some(HandshakeKind::Full)));
     }

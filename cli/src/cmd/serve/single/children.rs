@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
+use gfs_proto::access::same_machine;
 use gfs_proto::memory;
 use gfs_proto::pb::DriveProblem;
 use tokio::sync::{mpsc, watch};
@@ -102,6 +103,7 @@ impl ServerPlan<'_> {
                 address
             }
             Role::Chunkserver => {
+                command.envs(same_machine::secret().map(|secret| (same_machine::SECRET_VARIABLE, secret)));
                 command.arg("--data").arg(Directories::escape(&directory.chunks()));
                 command.arg("--invited").arg(inviter.directory.invitation());
                 command.args(["--masters", &self.drives.masters().join(",")]);

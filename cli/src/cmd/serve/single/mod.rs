@@ -19,6 +19,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
+use gfs_proto::access::same_machine;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -46,6 +47,7 @@ const POLL: Duration = Duration::from_millis(50);
 pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<()> {
     // First of all: process 1 gets no signal for which it has no handler.
     let mut signal = StopSignal::listen()?;
+    same_machine::set_secret(gfs_proto::access::Token::generate()?.hash().to_string());
     let settings = single_settings(flags, Variables::new(std::env::vars_os()))?;
     let SingleSettings { scrub_period, buffer_bytes, gateway, key, buckets, .. } = settings;
     let drives = Drives::open(&settings.drives, settings.empty_drives)?;
