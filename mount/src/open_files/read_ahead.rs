@@ -26,6 +26,11 @@ const FULL_READ_BYTES: u64 = 128 << 10;
 /// Both distances grow with the window, by this many reads for each unit. Otherwise random reads in a file of some MiB would
 /// count as in order, and fetch the same units again and again.
 const READS_PER_UNIT: u64 = 4;
+/// After a jump, each unit of the window must be earned by reading this many bytes in order. The kernel takes some random reads for
+/// the start of a sequence, and sends a few more requests.
+const EARNING_BYTES: u64 = 2 * UNIT_BYTES;
+/// This many reads in order earn a unit, however small they are.
+const EARNING_READS: u64 = 8;
 
 /// Number of units that stay behind a read. The kernel has up to four requests in flight, and the last may arrive first.
 const KEPT_BEHIND: u64 = 3;
@@ -46,6 +51,8 @@ pub(crate) struct ReadPattern {
     /// The position of the next read if the program reads in order.
     next: u64,
     window: u64,
+    /// `None` while the program has read in order from the start of the file.
+    bytes_since_jump: Option<u64>,
 }
 
 impl ReadPattern {
@@ -58,11 +65,15 @@ impl ReadPattern {
         let is_near =
             range.start.saturating_add(back) >= self.next && range.start <= self.next.saturating_add(forward);
         if !is_near {
-            *self = Self { next: range.end, window: 0 };
+            *self = Self { next: range.end, window: 0, bytes_since_jump: Some(0) };
             return 0;
         }
         let window = self.window;
-        *self = Self { next: self.next.max(range.end), window: (2 * window).clamp(1, WINDOW_MAX) };
+        let bytes_since_jump =
+            self.bytes_since_jump.map(|bytes| bytes.saturating_add(size.max(EARNING_BYTES / EARNING_READS)));
+        let limit = bytes_since_jump.map_or(WINDOW_MAX, |bytes| (bytes / EARNING_BYTES).min(WINDOW_MAX));
+        *self =
+            Self { next: self.next.max(range.end), window: (2 * window).max(1).min(limit), bytes_since_jump };
         window
     }
 }
@@ -256,7 +267,17 @@ mod tests {
         let mut pattern = ReadPattern::default();
         let mut read = |page: u64| pattern.advance_and_size_window(&(page * 4096..(page + 1) * 4096));
         assert_eq!([700, 200, 1500, 900, 2000].map(&mut read), [0; 5]);
-        assert_eq!([2001, 2002, 2003].map(read), [0, 1, 2]);
+        assert_eq!((2001..2030).map(read).position(|window| window > 0), Some(8));
+    }
+
+    #[test]
+    fn requests_that_the_kernel_adds_to_a_random_read_start_no_read_ahead() {
+        let (mut pattern, mut next) = (ReadPattern::default(), 20 << 20);
+        for kib in [128, 128, 256, 512, 1024] {
+            let range = next..next + (kib << 10);
+            assert_eq!(pattern.advance_and_size_window(&range), 0, "{kib} KiB");
+            next = range.end;
+        }
     }
 
     #[test]
