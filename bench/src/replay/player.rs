@@ -248,7 +248,7 @@ impl Player {
                 let list = pb::ListExtendedRequest { at: self.at(it.at), freshness: None, ..it };
                 call!(self, Master::files, list_extended, list).map(|_| None)?
             }
-            Action::Make(it) => call!(change self, Master::files, make, pb::MakeRequest { at: self.at(it.at), changes: self.changes(it.changes), ..it })?.file,
+            Action::Make(it) => call!(change self, Master::files, make, pb::MakeRequest { at: self.at(it.at), changes: self.changes(it.changes), claim_ids: None, ..it })?.file,
             Action::Publish(it) => self.publish(it).await?,
             Action::Link(it) => call!(change self, Master::files, link, pb::LinkRequest { at: self.at(it.at), target: self.at(it.target), ..it })?.file,
             Action::Remove(it) => call!(change self, Master::files, remove, pb::RemoveRequest { at: self.at(it.at), condition: None, ..it }).map(|_| None)?,

@@ -59,7 +59,7 @@ impl Cluster {
     }
 
     fn reply(&mut self, spot: &Spot) -> pb::FileReply {
-        pb::FileReply { file: Some(self.describe(spot)), rev: self.next_rev(), chunks: Vec::new() }
+        pb::FileReply { file: Some(self.describe(spot)), rev: self.next_rev(), ..Default::default() }
     }
 
     /// Changes the attributes of an entry.

@@ -75,7 +75,7 @@ impl Drafts for FakeMaster {
             let attributes = cluster.attributes.get_mut(&id).unwrap();
             (attributes.length, attributes.settled) = (Some(request.length), true);
             let file = Some(pb::Attributes { chunk_count: 1, ..attributes.clone() });
-            Ok(pb::FileReply { file, rev: cluster.next_rev(), chunks: Vec::new() })
+            Ok(pb::FileReply { file, rev: cluster.next_rev(), ..Default::default() })
         })
         .await
     }

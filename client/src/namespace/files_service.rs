@@ -25,6 +25,19 @@ pub struct Names {
     pub(crate) with_details: bool,
 }
 
+pub(crate) fn make_request(at: &At, new: &New) -> Result<pb::MakeRequest> {
+    Ok(pb::MakeRequest {
+        request: None,
+        at: Some(at.to_request_address(false)?),
+        kind: pb::FileKind::from(new.kind).into(),
+        parents: new.parents,
+        changes: Some(new.changes.0.clone()),
+        target: new.target.clone(),
+        device: new.device,
+        claim_ids: None,
+    })
+}
+
 impl Names {
     /// Selects all names.
     pub fn new() -> Self {
@@ -189,15 +202,7 @@ impl MasterGroup {
     /// Makes a file, directory, symbolic link, FIFO, socket or device.
     #[gfs_transport::boxed]
     pub(crate) async fn make_entry(&self, at: At, new: New) -> Result<Attributes> {
-        let request = pb::MakeRequest {
-            request: None,
-            at: Some(at.to_request_address(false)?),
-            kind: pb::FileKind::from(new.kind).into(),
-            parents: new.parents,
-            changes: Some(new.changes.0.clone()),
-            target: new.target.clone(),
-            device: new.device,
-        };
+        let request = make_request(&at, &new)?;
         match self.change_via_files_service(self.timeout(), change_rpc!(files.make(request))).await {
             Err(refused @ Error::NotUpgraded { .. }) => self.make_on_old_masters(&at, &new, refused).await,
             reply => self.attributes_from_reply(reply?),

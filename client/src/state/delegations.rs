@@ -45,6 +45,19 @@ impl Delegations {
         self.0.lock().asked.remove(&directory);
     }
 
+    /// Like [`Self::begin_request`], for a directory that is yet to be made.
+    pub(crate) fn begin_request_for_new(&self) -> Option<u64> {
+        let mut all = self.0.lock();
+        if all.has_unknown {
+            return None;
+        }
+        all.asked_for_new += 1;
+        Some(all.ids.end - all.ids.start)
+    }
+    pub(crate) fn end_request_for_new(&self) {
+        self.0.lock().asked_for_new -= 1;
+    }
+
     /// Returns whether the caller must start the task that watches the delegations.
     pub(crate) fn add(
         &self,
@@ -94,6 +107,7 @@ impl Delegations {
     pub(crate) fn next_watch_request(&self) -> Option<pb::WatchRequest> {
         let mut all = self.0.lock();
         all.is_watched = !all.directories.is_empty();
+        all.has_unknown &= all.is_watched;
         let wanted = all.directories.iter().filter(|(_, state)| *state.borrow() == DelegationState::Wanted);
         let returning = wanted.map(|(id, _)| id).chain(&all.returning).map(|id| id.raw()).collect();
         all.is_watched.then_some(pb::WatchRequest { client: all.session, returning })
@@ -109,9 +123,13 @@ impl Delegations {
     ) -> Option<Handle> {
         let (mut all, mut runtime) = (self.0.lock(), None);
         all.extend_validity(session, sent, clock.moment());
+        all.has_unknown = false;
         for directory in wanted.into_iter().map(EntryId::from_raw) {
             if let Some(state) = all.directories.get(&directory) {
                 state.send_replace(DelegationState::Wanted);
+            } else if all.asked_for_new > 0 {
+                // Guard claimed_while_returned: the answer that grants this directory may be on its way.
+                all.has_unknown = true;
             } else if !all.asked.contains(&directory) {
                 // This client missed the reply that granted this delegation. Give it back.
                 runtime = all.give_back(directory).or(runtime);
@@ -126,6 +144,11 @@ struct DelegatedDirectories {
     directories: BTreeMap<EntryId, watch::Sender<DelegationState>>,
     /// Directories whose delegation was requested.
     asked: BTreeSet<EntryId>,
+    /// Number of requests that make a directory and ask for its delegation.
+    asked_for_new: usize,
+    /// Whether another client wants a directory that this one doesn't know. No more such requests begin then, so that it can be
+    /// given back.
+    has_unknown: bool,
     /// Directories to give back.
     returning: BTreeSet<EntryId>,
     /// Reserved ids that were not used yet.
@@ -165,5 +188,24 @@ impl DelegatedDirectories {
         let runtime = Handle::try_current().ok()?;
         self.returning.insert(directory);
         (!std::mem::replace(&mut self.is_returning, true)).then_some(runtime)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gfs_types::time::SystemClock;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn unknown_directory_is_given_back_only_when_no_grant_is_on_its_way() {
+        let (delegations, clock) = (Delegations::default(), SystemClock::new());
+        let is_given_back = || delegations.renew(1, clock.moment(), vec![7], &clock).is_some();
+        assert!(delegations.begin_request_for_new().is_some());
+        assert!(!is_given_back());
+        assert!(delegations.begin_request_for_new().is_none(), "or the other client could wait for ever");
+        delegations.end_request_for_new();
+        assert!(is_given_back());
+        assert!(delegations.begin_request_for_new().is_some());
     }
 }

@@ -15,12 +15,13 @@ use gfs_types::{Error, Result, pb};
 use tokio::sync::watch;
 
 use crate::file::open_file::OpenFile;
+use crate::namespace::files_service::make_request;
 use crate::state::core::Core;
 use crate::state::delegations::{DelegationState, Granted};
 use crate::state::master_group::{Capability, old_masters_error};
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
-use crate::values::changes::{Changes, MoveOptions};
+use crate::values::changes::{Changes, MoveOptions, New};
 use crate::values::entry::{Entry, EntryKind};
 
 /// Number of ids for new files that are reserved at once.
@@ -48,8 +49,8 @@ impl Core {
             return Err(old_masters_error());
         }
         let Some(ids_left) = core.delegations.begin_request(directory) else { return Ok(None) };
-        let ids = if ids_left < IDS_LOW { IDS } else { 0 };
-        let _asked = PendingDelegation { core, directory };
+        let ids = ids_to_reserve(ids_left);
+        let _asked = PendingDelegation { core, directory: Some(directory) };
         let sent = core.now();
         let session = AtomicU64::new(0);
         let call = |master: Master, request: pb::RequestId| {
@@ -59,32 +60,75 @@ impl Core {
         };
         let reply = core.masters.change_upgraded(core.timeout(), call).await;
         let reply = reply.inspect_err(|error| core.masters.note_refusal(Capability::Delegations, error))?;
+        let ids = reply.first..reply.first + u64::from(ids);
+        Ok(core.accept_delegation(Granted { directory, session: session.into_inner(), sent, ids }, &reply))
+    }
+
+    /// Makes a directory, and asks for its delegation in the same request.
+    pub(crate) async fn make_and_claim(
+        self: &Arc<Self>,
+        at: At,
+        changes: Changes,
+    ) -> Result<(Attributes, Option<DirectoryDelegation>)> {
+        let new = New::directory().changes(changes);
+        let is_possible = !self.masters.lacks(Capability::Delegations);
+        let Some(ids_left) = is_possible.then(|| self.delegations.begin_request_for_new()).flatten() else {
+            return Ok((self.masters.make_entry(at, new).await?, None));
+        };
+        let _asked = PendingDelegation { core: self, directory: None };
+        let (ids, sent, session) = (ids_to_reserve(ids_left), self.now(), AtomicU64::new(0));
+        let make = pb::MakeRequest { claim_ids: Some(ids), ..make_request(&at, &new)? };
+        let call = |master: Master, request: pb::RequestId| {
+            session.store(request.client, Ordering::Relaxed);
+            let request = pb::MakeRequest { request: Some(request), ..make.clone() };
+            async move { master.files().make(request).await }
+        };
+        let mut reply = self.masters.change_upgraded(self.timeout(), call).await?;
+        let claim = reply.claim.take().unwrap_or_default();
+        let made = self.masters.attributes_from_reply(reply)?;
+        let ids = claim.first..claim.first + u64::from(ids);
+        let granted = Granted { directory: made.id, session: session.into_inner(), sent, ids };
+        Ok((made, self.accept_delegation(granted, &claim)))
+    }
+
+    fn accept_delegation(
+        self: &Arc<Self>,
+        granted: Granted,
+        reply: &pb::ClaimReply,
+    ) -> Option<DirectoryDelegation> {
+        let (core, directory, sent) = (self, granted.directory, granted.sent);
         core.masters.observe_rev(reply.rev);
         if !reply.granted {
-            return Ok(None);
+            return None;
         }
         core.small_files.spare_drafts().note_replication(directory, reply.replication, sent);
         let state = watch::Sender::new(DelegationState::Ours);
         let receiver = state.subscribe();
-        let ids = reply.first..reply.first + u64::from(ids);
-        let granted = Granted { directory, session: session.into_inner(), sent, ids };
         if core.delegations.add(granted, state, &*core.environment.clock) {
             tokio::spawn(renew_and_watch_delegations(Arc::downgrade(core)));
         }
         let was_empty = reply.is_empty;
-        Ok(Some(DirectoryDelegation { core: core.clone(), directory, was_empty, state: receiver }))
+        Some(DirectoryDelegation { core: core.clone(), directory, was_empty, state: receiver })
     }
+}
+
+fn ids_to_reserve(ids_left: u64) -> u32 {
+    if ids_left < IDS_LOW { IDS } else { 0 }
 }
 
 /// Removes the directory from the pending delegations when the delegation request ends or is cancelled.
 struct PendingDelegation<'a> {
     core: &'a Core,
-    directory: EntryId,
+    /// `None` if the request makes the directory.
+    directory: Option<EntryId>,
 }
 
 impl Drop for PendingDelegation<'_> {
     fn drop(&mut self) {
-        self.core.delegations.end_request(self.directory);
+        match self.directory {
+            Some(directory) => self.core.delegations.end_request(directory),
+            None => self.core.delegations.end_request_for_new(),
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::id::{ClientId, EntryId};
+use gfs_proto::id::{ClientId, EntryId, RequestId};
 use gfs_proto::leader::REQUEST_TIMEOUT;
 use gfs_proto::path::FilePath;
 use gfs_proto::time::{Moment, VALIDITY};
@@ -151,30 +151,9 @@ impl pb::claims_server::Claims for DelegationService {
         let _permit = self.context.acquire_call_permit()?;
         let ClientRequest { id, first_unacked } = parse_request(request.request)?;
         let directory = EntryId::from_raw(request.directory);
-        let command = Command::Claim { directory, client: id.client, ids: request.ids };
-        self.context.note_command(&command);
-        // If another client has the delegation, don't end it: the two would keep taking the directory from each other.
-        match self.context.propose_once(Some(id), first_unacked, command).await? {
-            (rev, Ok(Applied::Claimed { first, is_empty })) => {
-                self.context.delegation_holders.renew_delegations(id.client, self.context.moment());
-                // A concurrent recall may have found the client silent before this renewal. Check `ending` before the
-                // state, because the recall clears its entry there once its `Unclaim` is applied.
-                let granted = !self.context.delegation_holders.is_ending(id.client, directory)
-                    && read::claiming_session(&self.context.view(), directory).map_err(Error::from)?
-                        == Some(id.client);
-                let any_file =
-                    FilePath::parse("/file").map(|path| Address { base: directory, path, follow: false });
-                let replication =
-                    any_file.ok().and_then(|at| replication_at(&self.context.view(), &at, 0).ok());
-                let (first, replication) = (first.raw(), replication.unwrap_or(0));
-                Ok(Response::new(pb::ClaimReply { granted, first, is_empty, rev: rev.raw(), replication }))
-            }
-            (rev, Err(Rejected::Claimed { .. })) => {
-                Ok(Response::new(pb::ClaimReply { rev: rev.raw(), ..pb::ClaimReply::default() }))
-            }
-            (rev, Err(rejected)) => Err(Refusal::at_rev(rejected, rev).into()),
-            (_, Ok(other)) => Err(crate::service::messages::convert::unexpected_answer_error(&other).into()),
-        }
+        let asked = AskedDelegation { directory, client: id.client, ids: request.ids };
+        self.context.note_command(&asked.command());
+        Ok(Response::new(asked.grant(&self.context, Some(id), first_unacked).await?))
     }
 
     async fn unclaim(&self, request: Request<pb::UnclaimRequest>) -> Answer<pb::RevReply> {
@@ -206,6 +185,49 @@ impl pb::claims_server::Claims for DelegationService {
         }
         let wanted = self.context.delegation_holders.renew_delegations(client, self.context.moment());
         Ok(Response::new(pb::WatchReply { wanted: wanted.into_iter().map(EntryId::raw).collect() }))
+    }
+}
+
+/// A session's wish for the delegation of a directory, and for this many ids.
+pub(super) struct AskedDelegation {
+    pub(super) directory: EntryId,
+    pub(super) client: ClientId,
+    pub(super) ids: u32,
+}
+
+impl AskedDelegation {
+    fn command(&self) -> Command {
+        Command::Claim { directory: self.directory, client: self.client, ids: self.ids }
+    }
+
+    pub(super) async fn grant(
+        self,
+        context: &Context,
+        request: Option<RequestId>,
+        first_unacked: u64,
+    ) -> Result<pb::ClaimReply, Refusal> {
+        let Self { directory, client, .. } = self;
+        // If another client has the delegation, don't end it: the two would keep taking the directory from each other.
+        match context.propose_once(request, first_unacked, self.command()).await? {
+            (rev, Ok(Applied::Claimed { first, is_empty })) => {
+                context.delegation_holders.renew_delegations(client, context.moment());
+                // A concurrent recall may have found the client silent before this renewal. Check `ending` before the
+                // state, because the recall clears its entry there once its `Unclaim` is applied.
+                let granted = !context.delegation_holders.is_ending(client, directory)
+                    && read::claiming_session(&context.view(), directory).map_err(Error::from)?
+                        == Some(client);
+                let any_file =
+                    FilePath::parse("/file").map(|path| Address { base: directory, path, follow: false });
+                let replication = any_file.ok().and_then(|at| replication_at(&context.view(), &at, 0).ok());
+                let (first, replication) = (first.raw(), replication.unwrap_or(0));
+                Ok(pb::ClaimReply { granted, first, is_empty, rev: rev.raw(), replication })
+            }
+            (rev, Err(Rejected::Claimed { .. })) => {
+                Ok(pb::ClaimReply { rev: rev.raw(), ..Default::default() })
+            }
+            (rev, Err(rejected)) => Err(Refusal::at_rev(rejected, rev)),
+            (_, Ok(other)) => Err(crate::service::messages::convert::unexpected_answer_error(&other).into()),
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::sync::Arc;
 
 use fuser::{Errno, FileType, Owner};
-use gfs_client::fs::{Cause, EntryId, New};
+use gfs_client::fs::{Attributes, Cause, Changes, Claim, EntryId, New, Result};
 use parking_lot::Mutex;
 use rustix::fs::OFlags;
 use tokio::time::Instant;
@@ -47,9 +47,7 @@ impl Tree {
         if let Some(created) = self.try_create_locally((directory, utf8_name(new_name)?), update).await? {
             return Ok(created);
         }
-        if self.delegations.count_file_and_check_delegation_due(directory, Instant::now()) {
-            tokio::spawn(self.clone().claim(directory));
-        }
+        self.claim_if_due(directory);
         match self.make_entry((directory, new_name), wanted, None).await {
             Ok(made) => {
                 let file = self.fs.file_from_attributes(&made.entry).map_err(into_errno)?;
@@ -87,6 +85,7 @@ impl Tree {
             None
         };
         let Some((file, entry)) = drawn else { return Ok(None) };
+        self.delegations.record_delegated_file(asked);
         self.directory_cache().record_unannounced(at, entry.id);
         self.files.shared.names.insert(entry.id, at);
         self.kernel_names.record_made(at, &entry);
@@ -98,6 +97,12 @@ impl Tree {
         let handle = self.files.create(file, &report, unannounced);
         // Many programs call `fstat` before they write: the kernel answers that from these attributes.
         Ok(Some((self.to_kernel_entry(report.entry, Validity::both(FRESH)), handle)))
+    }
+
+    fn claim_if_due(self: &Arc<Self>, directory: EntryId) {
+        if self.delegations.count_file_and_check_delegation_due(directory, Instant::now()) {
+            tokio::spawn(self.clone().claim(directory));
+        }
     }
 
     /// Acquires the delegation of a directory, until another host wants to add names or no more files are made there.
@@ -118,9 +123,25 @@ impl Tree {
             }
         }
         self.delegations.insert(&delegation, delegated);
+        self.hold(delegation).await;
+    }
+
+    /// Makes a directory that will probably get files at once, with its delegation.
+    async fn make_and_claim(
+        self: &Arc<Self>,
+        at: (EntryId, &str),
+        changes: &Changes,
+    ) -> Result<(Attributes, Option<Claim>)> {
+        // With the parent's delegation, the next directories need no lookup.
+        self.claim_if_due(at.0);
+        let (made, delegation) = self.fs.make_and_claim(at, changes).await?;
+        Ok((made, delegation.filter(Claim::was_empty)))
+    }
+
+    async fn hold(self: Arc<Self>, delegation: Arc<Claim>) {
         self.delegations.release_when_wanted_or_idle(&delegation).await;
         // Each file that the masters don't know yet keeps the delegation alive, so create these files at the masters.
-        self.files.announce_new_files(Some(directory)).await;
+        self.files.announce_new_files(Some(delegation.directory())).await;
     }
 
     async fn initial_attributes(
@@ -150,7 +171,7 @@ impl Tree {
 
     /// Creates an entry. `target` is the target of a symbolic link.
     pub(crate) async fn make(
-        &self,
+        self: &Arc<Self>,
         at: (EntryId, &OsStr),
         wanted: &NewEntry,
         target: Option<&OsStr>,
@@ -159,7 +180,7 @@ impl Tree {
     }
 
     async fn make_entry(
-        &self,
+        self: &Arc<Self>,
         (directory, new_name): (EntryId, &OsStr),
         wanted: &NewEntry,
         target: Option<&OsStr>,
@@ -177,15 +198,25 @@ impl Tree {
             FileType::CharDevice => New::character_device(major, minor),
             FileType::BlockDevice => New::block_device(major, minor),
         };
-        let asked = Instant::now();
-        let made = self.fs.make(at, new.changes(update.to_changes(update.mode))).await;
+        let (asked, changes) = (Instant::now(), update.to_changes(update.mode));
+        let made = if wanted.kind == FileType::Directory && self.delegations.expects_files(asked) {
+            self.make_and_claim(at, &changes).await
+        } else {
+            self.fs.make(at, new.changes(changes)).await.map(|entry| (entry, None))
+        };
         match made {
-            Ok(entry) => {
+            Ok((entry, delegation)) => {
                 self.directory_cache().record_creation(at, &entry, asked);
                 self.files.shared.names.insert(entry.id, at);
                 self.kernel_names.record_made(at, &entry);
                 if entry.is_directory() {
                     self.delegations.record_new_directory(entry.id, Instant::now());
+                }
+                if let Some(delegation) = delegation.map(Arc::new) {
+                    let delegated = Instant::now();
+                    self.directory_cache().record_empty_delegation(entry.id, asked, delegated);
+                    self.delegations.insert(&delegation, delegated);
+                    tokio::spawn(self.clone().hold(delegation));
                 }
                 Ok(AttributeReport { entry, asked })
             }

@@ -26,7 +26,11 @@ const DIRECTORIES_MAX: usize = 2 * DELEGATIONS_MAX;
 
 /// The directories in which programs make files. Locked briefly, never across `.await`.
 #[derive(Debug, Default)]
-pub(crate) struct Delegations(Mutex<Directories>);
+pub(crate) struct Delegations {
+    directories: Mutex<Directories>,
+    /// When a program last made a file under a delegation.
+    last_file: Mutex<Option<Instant>>,
+}
 
 type Directories = BTreeMap<EntryId, DirectoryActivity>;
 
@@ -50,16 +54,23 @@ impl DirectoryActivity {
 
 impl Delegations {
     pub(crate) fn record_new_directory(&self, id: EntryId, now: Instant) {
-        let mut directories = self.0.lock();
+        let mut directories = self.directories.lock();
         evict_unclaimed(&mut directories);
         directories.insert(id, DirectoryActivity { files: FILES, ..DirectoryActivity::new(now) });
     }
-    /// Notes that a program makes a file. Returns whether to request the delegation now.
+    pub(crate) fn record_delegated_file(&self, now: Instant) {
+        *self.last_file.lock() = Some(now);
+    }
+    /// Whether a program seems to make a tree, so that a new directory will get files at once.
+    pub(crate) fn expects_files(&self, now: Instant) -> bool {
+        self.last_file.lock().is_some_and(|last| now.duration_since(last) < PERIOD)
+            && has_room(&self.directories.lock())
+    }
+    /// Notes that a program makes a file, or a directory of a tree. Returns whether to request the delegation now.
     pub(crate) fn count_file_and_check_delegation_due(&self, directory: EntryId, now: Instant) -> bool {
-        let mut directories = self.0.lock();
+        let mut directories = self.directories.lock();
         evict_unclaimed(&mut directories);
-        let is_room =
-            directories.values().filter(|known| known.delegation.is_some()).count() < DELEGATIONS_MAX;
+        let is_room = has_room(&directories);
         let known = directories.entry(directory).or_insert_with(|| DirectoryActivity::new(now));
         known.used = now;
         let period = if known.files >= FILES { NEW } else { PERIOD };
@@ -77,7 +88,7 @@ impl Delegations {
 
     /// The delegation of a directory, if there is one, and since when it is valid.
     pub(crate) fn find(&self, directory: EntryId, now: Instant) -> Option<(Arc<Claim>, Instant)> {
-        let mut directories = self.0.lock();
+        let mut directories = self.directories.lock();
         let known = directories.get_mut(&directory)?;
         let delegation = known.delegation.clone().filter(|(delegation, _)| delegation.is_valid())?;
         known.used = now;
@@ -85,19 +96,19 @@ impl Delegations {
     }
     /// Since when this mount has held the delegation of a directory, if it has.
     pub(crate) fn delegated_since(&self, directory: EntryId) -> Option<Instant> {
-        let directories = self.0.lock();
+        let directories = self.directories.lock();
         let (delegation, since) = directories.get(&directory)?.delegation.as_ref()?;
         delegation.is_valid().then_some(*since)
     }
     pub(crate) fn insert(&self, delegation: &Arc<Claim>, now: Instant) {
-        let mut directories = self.0.lock();
+        let mut directories = self.directories.lock();
         let known = directories.entry(delegation.directory()).or_insert_with(|| DirectoryActivity::new(now));
         known.delegation = Some((delegation.clone(), now));
     }
     /// Stops creating files under a directory's delegation. The delegation itself ends later, when the directory is
     /// idle or another host needs it.
     pub(crate) fn stop_using(&self, directory: EntryId) {
-        if let Some(known) = self.0.lock().get_mut(&directory) {
+        if let Some(known) = self.directories.lock().get_mut(&directory) {
             known.delegation = None;
         }
     }
@@ -107,17 +118,21 @@ impl Delegations {
             if tokio::time::timeout(IDLE, delegation.wait_until_wanted()).await.is_ok() {
                 break true;
             }
-            let used = self.0.lock().get(&delegation.directory()).map(|known| known.used);
+            let used = self.directories.lock().get(&delegation.directory()).map(|known| known.used);
             if used.is_none_or(|used| used.elapsed() >= IDLE) {
                 break false;
             }
         };
-        if let Some(known) = self.0.lock().get_mut(&delegation.directory()) {
+        if let Some(known) = self.directories.lock().get_mut(&delegation.directory()) {
             known.delegation = None;
             let now = Instant::now();
             known.not_before = if is_wanted { now + PAUSE } else { now };
         }
     }
+}
+
+fn has_room(directories: &Directories) -> bool {
+    directories.values().filter(|known| known.delegation.is_some()).count() < DELEGATIONS_MAX
 }
 
 /// Forgets the directories that are not delegated if there are too many.

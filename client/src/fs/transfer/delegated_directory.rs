@@ -1,6 +1,6 @@
 //! Delegated directories, in which a client makes files before the masters know them.
 
-use crate::fs::{Attributes, Changes, Content, EntryId, Error, File, Gfs, Result, run_change};
+use crate::fs::{At, Attributes, Changes, Content, EntryId, Error, File, Gfs, Result, run_change};
 use crate::transfer::delegated_directory::DirectoryDelegation;
 
 /// A directory to which only this client can add names. Dropping the value gives the directory back.
@@ -24,6 +24,24 @@ impl Gfs {
             .change_in_group(&directory.into(), |core, _| async move { core.claim(directory).await })
             .await?;
         Ok(claimed.map(|inner| Claim { inner, _fs: self.clone() }))
+    }
+
+    /// Makes a directory, and acquires its delegation in the same request if that is possible.
+    ///
+    /// # Errors
+    /// As [`Gfs::make`].
+    #[doc(hidden)]
+    pub async fn make_and_claim(
+        &self,
+        at: impl Into<At>,
+        changes: &Changes,
+    ) -> Result<(Attributes, Option<Claim>)> {
+        let (made, claimed) =
+            self.change_in_group(&at.into(), |core, at| async move {
+                core.make_and_claim(at, changes.clone()).await
+            })
+            .await?;
+        Ok((made, claimed.map(|inner| Claim { inner, _fs: self.clone() })))
     }
 }
 

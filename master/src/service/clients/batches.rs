@@ -22,7 +22,7 @@ pub(super) struct CommittedBatch {
 impl CommittedBatch {
     pub(super) fn replies(&self, describe: impl Fn(&Entry) -> pb::Attributes) -> Vec<pb::FileReply> {
         let files = self.entries.iter().map(|entry| entry.as_ref().map(|entry| describe(&entry.0)));
-        files.map(|file| pb::FileReply { file, rev: self.rev, chunks: Vec::new() }).collect()
+        files.map(|file| pb::FileReply { file, rev: self.rev, ..Default::default() }).collect()
     }
 }
 

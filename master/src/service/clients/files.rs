@@ -28,6 +28,7 @@ use super::versions::removal_reply;
 use crate::leader::{AppendAcross, Truncation};
 use crate::service::audit::{note_lookup, note_lookup_by_id};
 use crate::service::context::caller::calling_actor;
+use crate::service::delegations::AskedDelegation;
 use crate::service::messages::refusal::Refusal;
 use crate::service::messages::{attributes, convert};
 use crate::service::volumes::admission::check_knows_volumes;
@@ -117,7 +118,14 @@ impl pb::files_server::Files for FileService {
         let kind = attributes::parse_kind(&request)?;
         let changes = attributes::parse_changes(request.changes)?;
         let command = Command::Make { at, kind, parents: request.parents, changes };
-        self.file_reply(self.propose_file_change(request.request, command).await?)
+        let mut reply = self.file_reply(self.propose_file_change(request.request, command).await?)?;
+        if let Some((ids, made)) = request.claim_ids.zip(reply.get_ref().file.as_ref()) {
+            // The directory is made, whatever becomes of this. A repeated request gets other ids, which does no harm.
+            let (directory, client) = (EntryId::from_raw(made.id), parse_request(request.request)?.id.client);
+            let asked = AskedDelegation { directory, client, ids };
+            reply.get_mut().claim = asked.grant(&self.context, None, 0).await.ok();
+        }
+        Ok(reply)
     }
 
     async fn link(&self, request: Request<pb::LinkRequest>) -> Answer<pb::FileReply> {
@@ -455,7 +463,7 @@ impl FileService {
             other => return Err(convert::unexpected_answer_error(&other).into()),
         };
         let file = describe_changed_entry(&self.context.caller_view(), &entry);
-        Ok(Response::new(pb::FileReply { file: Some(file), rev, chunks: Vec::new() }))
+        Ok(Response::new(pb::FileReply { file: Some(file), rev, ..Default::default() }))
     }
 
     /// Checks the caller's rights before a truncation freezes and copies chunks. Call `catch_up_with_leader` first. If

@@ -72,7 +72,7 @@ impl FileService {
         }
         let chunks = chunks.iter().map(|(index, chunk)| self.chunks.locate_chunk(*index, chunk)).collect();
         let chunks = self.chunks.with_read_chunk_tokens(chunks)?;
-        Ok(pb::FileReply { file: Some(file), rev, chunks })
+        Ok(pb::FileReply { file: Some(file), rev, chunks, claim: None })
     }
 
     pub(super) async fn look_up_all(&self, request: pb::LookAllRequest) -> Result<pb::LookAllReply> {

@@ -1,6 +1,6 @@
 //! Calls of clients. `master.rs` has the service `Master`, which also has some calls of operators.
 //!
-//! May use: `admin`, `audit`, `chunk_tokens`, `context`, `messages`, `sharing`, `traces`, `volumes`.
+//! May use: `admin`, `audit`, `chunk_tokens`, `context`, `delegations`, `messages`, `sharing`, `traces`, `volumes`.
 
 mod batches;
 mod change_all;

@@ -67,7 +67,7 @@ fn chunk_tokens_and_all_bytes_are_stripped() {
     let extended = vec![pb::Extended { name: "user.a".into(), value: secret() }];
     let file = Some(pb::Attributes { id: 7, kind: 1, modified_ns: -2, extended, ..Default::default() });
     let chunks = vec![pb::ChunkLocation { handle: 5, passes: vec![chunk_token], ..Default::default() }];
-    let mut bytes = pb::FileReply { file, rev: 3, chunks }.encode_to_vec();
+    let mut bytes = pb::FileReply { file, rev: 3, chunks, claim: None }.encode_to_vec();
     prost::encoding::bytes::encode(99, &secret(), &mut bytes);
     let stripped = strip("FileReply", &bytes).unwrap();
     assert!(!stripped.windows(6).any(|part| part == b"secret"));

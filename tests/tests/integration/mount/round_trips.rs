@@ -11,7 +11,7 @@ const DIRECTORIES: u32 = 30;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a timing claim; make bench runs it"]
-async fn timing_walk_of_a_tree_takes_few_calls_for_each_directory() {
+async fn timing_programs_that_walk_or_make_a_tree_take_few_round_trips() {
     require!(Need::Fuse, Need::Program("git"));
     let cluster = Cluster::start(Shape::default()).await.unwrap();
     let mounted = Mounted::new(&cluster, "mount", &[]).unwrap();
@@ -43,4 +43,11 @@ async fn timing_walk_of_a_tree_takes_few_calls_for_each_directory() {
     calls_for_each("git init -q && git add . && git -c user.name=a -c user.email=a@b commit -qm a").await;
     let (listing, status) = (calls_for_each("ls -lR").await, calls_for_each("git status").await);
     assert!(listing <= 1.1 && status <= 3.0, "ls -lR: {listing}, git status: {status}");
+
+    calls_for_each("mkdir ../local && cp -r . ../local && tar cf ../tree.tar -C .. local").await;
+    // A file's draft goes to three servers at once.
+    let trips_per_file = |calls: f64| calls * f64::from(DIRECTORIES + 1) / f64::from(10 * DIRECTORIES) - 2.0;
+    let untar = trips_per_file(calls_for_each("tar xf ../tree.tar").await);
+    let copy = trips_per_file(calls_for_each("cp -r ../local copy").await);
+    assert!(untar <= 2.5 && copy <= 2.2, "untar: {untar}, cp -r: {copy}");
 }
