@@ -12,7 +12,7 @@ use gfs_types::time::Moment;
 use tokio::time::timeout;
 
 use crate::state::core::Core;
-use crate::state::latencies::ReadSize;
+use crate::state::latencies::{HOLDER_STALLS_AFTER, ReadSize};
 use crate::values::entry::Server;
 
 /// A shorter wait never marks a server as slow.
@@ -38,13 +38,21 @@ pub(crate) struct Attempt<T> {
 pub(crate) struct HedgedRead<'a, T> {
     core: &'a Core,
     size: ReadSize,
+    hedge_after_min: Duration,
     unasked: std::vec::IntoIter<Server>,
     in_flight: Vec<Request<T>>,
 }
 
 impl<'a, T: Send + 'static> HedgedRead<'a, T> {
-    pub(crate) fn new(core: &'a Core, replicas: Vec<Server>, bytes: u32) -> Self {
-        Self { core, size: ReadSize::of(bytes), unasked: replicas.into_iter(), in_flight: Vec::new() }
+    pub(crate) fn new(core: &'a Core, replicas: Vec<Server>, bytes: u32, is_coded: bool) -> Self {
+        let hedge_after_min = if is_coded { HOLDER_STALLS_AFTER } else { Duration::ZERO };
+        Self {
+            core,
+            size: ReadSize::of(bytes),
+            hedge_after_min,
+            unasked: replicas.into_iter(),
+            in_flight: Vec::new(),
+        }
     }
 
     /// The next request that ends; `None` after all have failed. `ask` makes the request to a replica.
@@ -63,7 +71,8 @@ impl<'a, T: Send + 'static> HedgedRead<'a, T> {
             self.in_flight.push(send(self.unasked.next()?, false));
             core.replica_choice.latencies().count_read();
         }
-        let mut hedge_after = core.replica_choice.latencies().hedge_after(self.size);
+        let late = core.replica_choice.latencies().hedge_after(self.size);
+        let mut hedge_after = late.map(|late| late.max(self.hedge_after_min));
         while let Some(delay) = hedge_after.filter(|_| !self.unasked.as_slice().is_empty()) {
             if let Ok(attempt) = timeout(delay, poll_fn(|cx| self.poll_requests(cx))).await {
                 return Some(attempt);

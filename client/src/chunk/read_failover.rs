@@ -265,7 +265,7 @@ async fn read_from_one_replica(
         // The chunk has acknowledged bytes, so a location without a confirmed grant is outdated: skip it.
         let replicas = if is_new { Vec::new() } else { core.read_order_at(&location, piece.within) };
         let mut round = ReplicaRound::new(&location, !replicas.is_empty());
-        let mut read = HedgedRead::new(core, replicas, piece.length);
+        let mut read = HedgedRead::new(core, replicas, piece.length, location.data_shards.is_some());
         loop {
             let waits_since = core.now();
             let time_limit = retries.timeout.min(backoff.remaining());

@@ -50,12 +50,12 @@ impl Core {
     /// before the unresponsive ones.
     pub(crate) fn read_order_at(&self, location: &Location, offset: u32) -> Vec<Server> {
         let (mut servers, now) = (self.read_order(location.handle, &location.replicas), self.now());
+        let holder = location.data_shards.as_ref().and_then(|shards| shards.holder_of(offset));
         if let Some(shards) = &location.data_shards {
             // If the holder fails, a server with parity decodes the range, because it has no other readers.
-            let holder = shards.holder_of(offset);
             servers.sort_by_key(|server| (Some(server.id) != holder, shards.is_holder(server.id)));
         }
-        self.replica_choice.latencies().move_slow_last(&mut servers, now);
+        self.replica_choice.latencies().move_slow_last(&mut servers, holder, now);
         self.cache.move_avoided_last(&mut servers, now);
         servers
     }
@@ -163,6 +163,11 @@ mod tests {
         };
         assert_eq!(ids(&core.read_order_at(&location, 0)), [3, 2, 1]);
         assert_eq!(ids(&core.read_order_at(&location, 1 << 20)), [1, 2, 3]);
+        for (waited_ms, order) in [(30, [1, 2, 3]), (100, [2, 3, 1])] {
+            let waited = std::time::Duration::from_millis(waited_ms);
+            core.replica_choice.latencies().mark_slow(ServerId::from_raw(1), waited, core.now());
+            assert_eq!(ids(&core.read_order_at(&location, 1 << 20)), order, "the holder took {waited:?}");
+        }
         core.cache.avoid(ServerId::from_raw(3), core.now());
         assert_eq!(ids(&core.read_order_at(&location, 0)), [2, 1, 3]);
     }

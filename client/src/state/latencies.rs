@@ -20,6 +20,10 @@ const FIRST_READS_LATE_AFTER: Duration = Duration::from_millis(50);
 /// A server that has recovered is used again after this time at the latest.
 const SLOW_FOR_MAX: Duration = Duration::from_secs(30);
 
+/// Another server would fetch a shard's bytes from its holder too, until it has waited long enough to decode them. So only a wait
+/// of this length is worth asking it.
+pub(crate) const HOLDER_STALLS_AFTER: Duration = Duration::from_millis(100);
+
 /// This many requests pay for one hedge.
 const REQUESTS_PER_HEDGE: u32 = 40;
 /// The budget at the start and at most. A stall hits all pieces that a stream has in flight.
@@ -56,6 +60,8 @@ impl ReadSize {
 struct Table {
     estimators: BTreeMap<ReadSize, LatencyEstimator>,
     slow: AvoidedPeers<ServerId>,
+    /// Those of `slow` that have caused a wait of [`HOLDER_STALLS_AFTER`].
+    stalled: AvoidedPeers<ServerId>,
     /// The budget for hedges, counted in the requests that have paid for it.
     credit: u32,
     counts: ReadCounts,
@@ -91,12 +97,18 @@ impl Latencies {
 
     /// Notes that a server has caused this wait while one of its peers was quick.
     pub(crate) fn mark_slow(&self, server: ServerId, waited: Duration, now: Moment) {
-        self.table().lock().slow.avoid_for_delay(server, waited, SLOW_FOR_MAX, now);
+        let mut table = self.table().lock();
+        table.slow.avoid_for_delay(server, waited, SLOW_FOR_MAX, now);
+        if waited >= HOLDER_STALLS_AFTER {
+            table.stalled.avoid_for_delay(server, waited, SLOW_FOR_MAX, now);
+        }
     }
-    /// Moves slow servers to the end, the worst last. The others keep their order.
-    pub(crate) fn move_slow_last(&self, servers: &mut [Server], now: Moment) {
+    /// Moves slow servers to the end, the worst last. The others keep their order, and so does the `holder` of the wanted shard
+    /// unless it stalls.
+    pub(crate) fn move_slow_last(&self, servers: &mut [Server], holder: Option<ServerId>, now: Moment) {
         let table = self.table().lock();
-        servers.sort_by_key(|server| table.slow.until(server.id, now));
+        let avoided = |id| if Some(id) == holder { &table.stalled } else { &table.slow };
+        servers.sort_by_key(|server| avoided(server.id).until(server.id, now));
     }
 
     /// When to hedge a read. `None` for the first large reads: the client's own link may be what is slow.
@@ -172,7 +184,7 @@ mod tests {
         let server = |id| Server { id: ServerId::from_raw(id), address: String::new(), rack: String::new() };
         for (ms, order) in [(999_u32, [3, 2, 1]), (1000, [2, 3, 1]), (30_000, [1, 2, 3])] {
             let mut servers = [1, 2, 3].map(server);
-            latencies.move_slow_last(&mut servers, Moment::from_start(ms * MS));
+            latencies.move_slow_last(&mut servers, None, Moment::from_start(ms * MS));
             assert_eq!(servers, order.map(server));
         }
     }
