@@ -6,12 +6,15 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use gfs_tests::{Cluster, gfs_binary};
 
+use crate::large_objects::PIECE_BYTES;
 use crate::machine::Processors;
+use crate::s3::{BUCKET, Endpoint, start_gateway_with};
 use crate::table::Table;
-use crate::{Arguments, Bench, append, metadata, processes, sdk, small_objects};
+use crate::uploads::{self, Single};
+use crate::{Arguments, Bench, append, baselines, metadata, processes, run_command, sdk, small_objects};
 
 /// The columns, each with the events of `perf` that it adds up.
 const COLUMNS: [(&str, &[&str]); 4] = [
@@ -22,6 +25,13 @@ const COLUMNS: [(&str, &[&str]); 4] = [
 ];
 /// How long a new cluster settles, and how long it is then measured without calls.
 const IDLE: Duration = Duration::from_secs(5);
+const OBJECTS: u32 = 8;
+const PUT: &str = "PUT of 16 MiB, three replicas";
+const MULTIPART: &str = "upload of 64 MiB by boto3, three replicas";
+const SINGLE_GET: &str = "GET of 16 MiB, gfs single";
+/// The highest count that a row may have in a column.
+const LIMITS: [(&str, &str, f64); 3] =
+    [(PUT, "syncs", 18.0), (MULTIPART, "syncs", 120.0), (SINGLE_GET, "system calls", 300.0)];
 
 pub(crate) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> {
     if let Err(error) = Counters::start(&[std::process::id()]).and_then(Counters::stop) {
@@ -29,19 +39,87 @@ pub(crate) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> 
         return Ok(());
     }
     for program in [Some(gfs_binary()?), arguments.beside.clone()].into_iter().flatten() {
-        let rows = count_with(arguments, &program).await?.concat();
+        let rows = [count_with(arguments, &program).await?, count_large_objects(arguments, &program).await?];
+        let (counted, rows) = (rows.concat(), rows.iter().flatten().map(Row::text).collect::<String>());
         let titles = COLUMNS.map(|(title, _)| title).join(" | ");
         let rule = "---|".repeat(COLUMNS.len() + 2);
         table.note(format!(
             "| all servers of {} | processor, us | {titles} |\n|{rule}\n{rows}",
             program.display()
         ));
+        if Some(&program) != arguments.beside.as_ref() {
+            check_limits(&counted)?;
+        }
     }
     Ok(())
 }
 
-/// Returns the lines of a table.
-async fn count_with(arguments: &Arguments, program: &Path) -> Result<Vec<String>> {
+#[derive(Clone)]
+struct Row {
+    name: String,
+    used_us: f64,
+    /// For each operation, in the order of `COLUMNS`.
+    counts: Vec<f64>,
+}
+
+impl Row {
+    fn text(&self) -> String {
+        let counts: Vec<String> = self.counts.iter().map(|count| format!("{count:.1}")).collect();
+        format!("| {} | {:.0} | {} |\n", self.name, self.used_us, counts.join(" | "))
+    }
+}
+
+fn check_limits(rows: &[Row]) -> Result<()> {
+    for (name, column, limit) in LIMITS {
+        let Some(row) = rows.iter().find(|row| row.name == name) else { continue };
+        let (_, count) =
+            COLUMNS.iter().zip(&row.counts).find(|((title, _), _)| *title == column).context(column)?;
+        ensure!(*count <= limit, "{name} takes {count:.1} {column}, and may take {limit}");
+    }
+    Ok(())
+}
+
+async fn count_large_objects(arguments: &Arguments, program: &Path) -> Result<Vec<Row>> {
+    let piece = &baselines::noise(PIECE_BYTES);
+    let put = async |endpoint: &Endpoint| {
+        let mut connection = endpoint.connect().await?;
+        for number in 0..OBJECTS {
+            connection.put(&number.to_string(), piece, uploads::OBJECT_PIECES).await?;
+        }
+        Ok(f64::from(OBJECTS))
+    };
+    let cluster = Cluster::start_with_program(arguments.shape(), program).await?;
+    let (gateway, endpoint) = start_gateway_with(|| cluster.gfs(&[])).await?;
+    endpoint.connect().await?.create_bucket().await?;
+    // Otherwise the deletion of replaced objects would be counted.
+    run_command(&mut cluster.gfs(&["set", &format!("/{BUCKET}"), "trash=1d"])?)?;
+    let servers = [processes(&cluster), vec![gateway.0.id()]].concat();
+    let mut rows = vec![measure_row(PUT, &servers, async || put(&endpoint).await).await?];
+    if uploads::has_boto3() {
+        let upload = async || uploads::upload_with_boto3(&endpoint, OBJECTS).map(|_| f64::from(OBJECTS));
+        rows.push(measure_row(MULTIPART, &servers, upload).await?);
+    }
+    drop((gateway, cluster));
+
+    let single = Single::start(program, 1).await?;
+    let parent = single.process.0.id();
+    let children = std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children"))?;
+    let servers: Vec<u32> = children.split_whitespace().flat_map(str::parse).chain([parent]).collect();
+    rows.push(
+        measure_row("PUT of 16 MiB, gfs single", &servers, async || put(&single.endpoint).await).await?,
+    );
+    let get = async || {
+        let mut connection = single.endpoint.connect().await?;
+        for number in 0..OBJECTS {
+            connection.get(&number.to_string(), uploads::OBJECT_BYTES).await?;
+        }
+        Ok(f64::from(OBJECTS))
+    };
+    rows.push(measure_row(SINGLE_GET, &servers, get).await?);
+    Ok(rows)
+}
+
+async fn count_with(arguments: &Arguments, program: &Path) -> Result<Vec<Row>> {
     let cluster = Cluster::start_with_program(arguments.shape(), program).await?;
     let bench = Bench { program: Some(program.to_owned()), ..Bench::new(arguments, Some(&cluster)) };
     let mut servers = processes(&cluster);
@@ -69,16 +147,15 @@ async fn count_with(arguments: &Arguments, program: &Path) -> Result<Vec<String>
 }
 
 /// `work` returns its number of operations. It runs twice, because counting costs processor time.
-async fn measure_row(name: &str, servers: &[u32], work: impl AsyncFn() -> Result<f64>) -> Result<String> {
+async fn measure_row(name: &str, servers: &[u32], work: impl AsyncFn() -> Result<f64>) -> Result<Row> {
     let processors = Processors::only(servers.iter().copied());
     let before = processors.used();
     let operations = work().await?;
     let used_us = processors.used().saturating_sub(before).as_secs_f64() * 1e6 / operations;
     let counters = Counters::start(servers)?;
     let operations = work().await?;
-    let counts: Vec<String> =
-        counters.stop()?.iter().map(|count| format!("{:.1}", count / operations)).collect();
-    Ok(format!("| {name} | {used_us:.0} | {} |\n", counts.join(" | ")))
+    let counts = counters.stop()?.iter().map(|count| count / operations).collect();
+    Ok(Row { name: name.to_owned(), used_us, counts })
 }
 
 /// `perf stat`, which counts as long as its command `cat` has an open input.

@@ -39,6 +39,7 @@ mod sync;
 mod sync_memory;
 mod table;
 mod timing;
+mod uploads;
 mod versions;
 mod volumes;
 
@@ -88,7 +89,7 @@ struct Arguments {
     /// Number of files that the workload `names` creates before it measures.
     #[arg(long, default_value_t = 100_000)]
     files: u64,
-    /// Number of small files with which the workload `mount` is compared with MooseFS.
+    /// Number of small files of the workload `mount`.
     #[arg(long, default_value_t = small_files::FILES, value_parser = clap::value_parser!(u64).range(1..))]
     mount_files: u64,
     /// Measures only these sizes of `small-objects` and `medium-objects`, of 4, 64, 1024 and 16384.
@@ -172,8 +173,8 @@ enum Workload {
     Sync,
     /// Creates and looks up files on a master that already has many files.
     Names,
-    /// Writes and reads a large file through `gfs mount`. With --rivals, also compares the mount with
-    /// MooseFS, for a large file and for many small ones.
+    /// Writes and reads a large file and many small ones through `gfs mount`. With --rivals, also compares the mount with
+    /// MooseFS.
     Mount,
     /// Locks a file on one mount, and on two mounts in turns.
     Locks,
@@ -185,6 +186,9 @@ enum Workload {
     /// The same with objects of 1 and 16 MiB. Those of 16 MiB are also stored with two replicas, which take as many bytes
     /// as MinIO's shards.
     MediumObjects,
+    /// Stores objects of 16 MiB, and of 64 MiB with the defaults of boto3, in a cluster and in `gfs single` on one and on four
+    /// drives. Needs MinIO or --beside.
+    Uploads,
     /// Compares the calls of the SDK with those of older releases: streams, small files, records.
     Sdk,
     /// Compares an unsecured cluster with secured ones, with TLS and with plain data.
@@ -204,7 +208,8 @@ enum Workload {
     Coding,
     /// Reads erasure-coded objects through S3 with one drive of four lost, beside MinIO, if that is installed.
     LostDrive,
-    /// Counts messages, system calls, context switches and syncs for each operation. Needs root and perf.
+    /// Counts messages, system calls, context switches and syncs for each operation, and fails if large objects take too many.
+    /// Needs root and perf.
     Counts,
 }
 
@@ -325,6 +330,9 @@ async fn measure(arguments: &Arguments, table: &mut Table) -> Result<()> {
     match &arguments.beside {
         Some(other) => other_release::run(arguments, other, table).await?,
         None => compare_with_machine_limits(arguments, table).await?,
+    }
+    if arguments.wants(Workload::Uploads) && arguments.masters.is_empty() {
+        uploads::run(arguments, table).await?;
     }
     if arguments.wants(Workload::Counts) && arguments.masters.is_empty() {
         counts::run(arguments, table).await?;

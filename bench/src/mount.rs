@@ -28,11 +28,22 @@ struct StreamSpeeds {
 /// A local directory of small files.
 struct Tree {
     directory: tempfile::TempDir,
+    archive: tempfile::NamedTempFile,
     files: u64,
 }
 
-/// How fast `cp -r`, `ls -lR` and `git status` handle a tree of small files, in files per second.
+impl Tree {
+    fn new(files: u64) -> Result<Self> {
+        let (directory, archive) = (write_tree(files)?, tempfile::NamedTempFile::new()?);
+        run_command(Command::new("tar").arg("-cf").arg(archive.path()).arg(".").current_dir(&directory))?;
+        Ok(Self { directory, archive, files })
+    }
+}
+
+/// How fast `tar`, `cp -r`, `ls -lR` and `git status` handle a tree of small files, in files per second.
+#[derive(Default)]
 struct TreeSpeeds {
+    untar: f64,
     copy: f64,
     list: f64,
     status: f64,
@@ -70,8 +81,30 @@ pub(crate) async fn run(bench: &Bench, cluster: &Cluster, round: usize, table: &
             bare,
         );
     }
+    let tree = Tree::new(bench.mount_files)?;
+    let our_tree = block_in_place(|| measure_tree(&directory, &tree))?;
+    let local = tempfile::tempdir_in(&bench.directory)?;
+    let limits = match bench.measures_limits {
+        true => block_in_place(|| measure_tree(local.path(), &tree))?,
+        false => TreeSpeeds::default(),
+    };
+    for (what, ours, limit) in [
+        ("untar", our_tree.untar, limits.untar),
+        ("cp -r", our_tree.copy, limits.copy),
+        ("ls -lR", our_tree.list, limits.list),
+        ("git status", our_tree.status, limits.status),
+    ] {
+        add(
+            table,
+            &format!("mount: {what}, files of 12 KiB"),
+            "ops/s",
+            "the disk, without syncs",
+            ours,
+            limit,
+        );
+    }
     if bench.rivals {
-        block_in_place(|| compare_with_moosefs(bench, cluster, &directory, round, &ours, table))?;
+        block_in_place(|| compare_with_moosefs(bench, cluster, (&tree, &our_tree), round, &ours, table))?;
     }
     mounted.stop()
 }
@@ -80,18 +113,15 @@ fn add(table: &mut Table, name: &str, unit: &'static str, limit_name: &'static s
     table.add(name.to_owned(), unit, limit_name, Round { ours, limit, times_ms: None, cost: 0.0 });
 }
 
-/// `directory` is on a mount of the cluster, whose speeds with a large file are `our_stream`.
 fn compare_with_moosefs(
     bench: &Bench,
     cluster: &Cluster,
-    directory: &Path,
+    (tree, ours): (&Tree, &TreeSpeeds),
     round: usize,
     our_stream: &StreamSpeeds,
     table: &mut Table,
 ) -> Result<()> {
     let bytes = bench.stream_bytes;
-    let tree = &Tree { directory: write_tree(bench.mount_files)?, files: bench.mount_files };
-    let ours = measure_tree(directory, tree)?;
     let fast_name = format!("fast-{round}");
     let fast = Mounted::new(cluster, &fast_name, &["--fast-close"])?;
     let fast_copy = copy(tree, &fast.point().join("bench").join(fast_name))?;
@@ -105,6 +135,7 @@ fn compare_with_moosefs(
     drop(moosefs);
     let Some(moosefs) = MooseFs::start(Syncs::Yes)? else { return Ok(()) };
     let synced_copy = copy(tree, &moosefs.mount().join("tree"))?;
+    let synced_untar = untar(tree, &moosefs.mount().join("unpacked"))?;
     let synced_write = write(&moosefs.mount().join("stream"), bytes)?;
     add(
         table,
@@ -120,6 +151,7 @@ fn compare_with_moosefs(
     add(table, &name, "ops/s", "MooseFS that syncs", ours.copy, synced_copy);
     add(table, "mount: the same with --fast-close", "ops/s", "MooseFS", fast_copy, theirs.copy);
     add(table, "mount: the same without --fast-close", "ops/s", "MooseFS", ours.copy, theirs.copy);
+    add(table, "mount: untar of them", "ops/s", "MooseFS that syncs", ours.untar, synced_untar);
     add(table, "mount: ls -lR of them", "ops/s", "MooseFS", ours.list, theirs.list);
     add(table, "mount: git status of them", "ops/s", "MooseFS", ours.status, theirs.status);
     Ok(())
@@ -146,7 +178,13 @@ fn measure_tree(directory: &Path, tree: &Tree) -> Result<TreeSpeeds> {
     git(&["init", "-q", "--template="])?;
     git(&["add", "."])?;
     git(&["commit", "-qm", "all"])?;
-    Ok(TreeSpeeds { copy, list, status: git(&["status"])? })
+    let status = git(&["status"])?;
+    Ok(TreeSpeeds { untar: untar(tree, &directory.join("unpacked"))?, copy, list, status })
+}
+
+fn untar(tree: &Tree, target: &Path) -> Result<f64> {
+    fs::create_dir(target)?;
+    files_per_second(tree, Command::new("tar").arg("-xf").arg(tree.archive.path()).arg("-C").arg(target))
 }
 
 fn copy(tree: &Tree, target: &Path) -> Result<f64> {

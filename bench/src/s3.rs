@@ -55,6 +55,17 @@ impl Endpoint {
         rclone
     }
 
+    /// A program whose AWS SDK talks to this server.
+    pub(crate) fn aws_program(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
+        command
+            .env("AWS_ENDPOINT_URL", format!("http://{}", self.address))
+            .env("AWS_DEFAULT_REGION", "us-east-1");
+        command.env("AWS_ACCESS_KEY_ID", &self.key.id).env("AWS_SECRET_ACCESS_KEY", &self.key.secret);
+        command.env("AWS_EC2_METADATA_DISABLED", "true").env("NO_PROXY", "127.0.0.1");
+        command
+    }
+
     pub(crate) async fn connect(&self) -> Result<Connection> {
         let client = Client::new(&self.address, Authentication::Presigned(self.key.clone()));
         Ok(Connection { server: client.connect().await?, bucket: self.bucket })

@@ -129,9 +129,14 @@ async fn start_seaweedfs() -> Result<Rival> {
 
 /// One server with four drives.
 pub(crate) async fn start_minio() -> Result<Rival> {
+    start_minio_on(4).await
+}
+
+pub(crate) async fn start_minio_on(drives: usize) -> Result<Rival> {
     let directory = tempfile::tempdir()?;
     let address = Loopback.address("minio")?;
-    let mut server = command(&directory, &format!("minio server --address {address} ./d{{1...4}}"));
+    let data = if drives == 1 { "./d1".to_owned() } else { format!("./d{{1...{drives}}}") };
+    let mut server = command(&directory, &format!("minio server --address {address} {data}"));
     server.envs([("MINIO_ROOT_USER", KEY), ("MINIO_ROOT_PASSWORD", SECRET)]);
     // The first setting allows drives on the system's disk.
     server.envs([("MINIO_CI_CD", "on"), ("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
