@@ -1,5 +1,5 @@
-//! Chunkservers in one process with real sockets and files in memory, a fake master controlled by the test,
-//! and orders as a leader sends them.
+//! Chunkservers in one process with files in memory, a fake master controlled by the test, and orders as a leader sends them.
+//! Tests that wait for timers run in simulated time, and the others with real sockets and threads.
 
 mod bad_blocks;
 mod bulk_grants;
@@ -27,7 +27,6 @@ use gfs_memory_files::MemoryFiles;
 use gfs_proto::frame::Payload;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, ClusterId, RequestId, ServerId};
 use gfs_proto::link::{Links, Mutation, Peer, Range, ReadOptions, ReadReply, Source};
-use gfs_proto::net::{Net, TcpNet};
 use gfs_proto::pb::chunkserver_client::ChunkserverClient;
 use gfs_proto::random::SystemRandom;
 use gfs_proto::time::{Clock, Moment, SystemClock, UnixMs};
@@ -35,6 +34,7 @@ use gfs_proto::{Environment, Result, pb};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use crate::store::{Options, Store};
@@ -105,10 +105,11 @@ struct Master(Arc<Mutex<Said>>);
 impl Master {
     /// Starts to answer calls, and returns the address.
     async fn serve(&self) -> String {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
+        let listener = Environment::of_test().net.listen("127.0.0.1:0").await.unwrap();
+        let address = listener.local_address().unwrap().to_string();
         let service = pb::registry_server::RegistryServer::new(self.clone());
-        let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
+        let incoming =
+            futures::stream::unfold(listener, async |mut listener| Some((listener.accept().await, listener)));
         tokio::spawn(tonic::transport::Server::builder().add_service(service).serve_with_incoming(incoming));
         address
     }
@@ -272,7 +273,7 @@ fn own_address() -> String {
 
 impl Cluster {
     async fn start(servers: usize) -> Self {
-        Self::start_in(Environment::real(), servers).await
+        Self::start_in(Environment::of_test(), servers).await
     }
 
     async fn start_in(environment: Environment, servers: usize) -> Self {
@@ -295,9 +296,14 @@ impl Cluster {
     }
 
     async fn run(&self, files: MemoryFiles, address: &str) -> Server {
-        let listener = TcpNet.listen(address).await.unwrap();
+        let listener = self.environment.net.listen(address).await.unwrap();
         let address = listener.local_address().unwrap().to_string();
-        let options = Options { segment_bytes: 1 << 20, headroom_bytes: 1 << 20, ..Options::default() };
+        let options = Options {
+            segment_bytes: 1 << 20,
+            headroom_bytes: 1 << 20,
+            workers: self.environment.workers.clone(),
+            ..Options::default()
+        };
         let data = PathBuf::from("/data");
         let store = Store::open(std::slice::from_ref(&data), options, Arc::new(files.clone()), &SystemRandom)
             .unwrap();
@@ -329,8 +335,13 @@ impl Cluster {
         &self.servers[usize::try_from(server).unwrap() - 1].peer
     }
 
-    async fn control(&self, server: u64) -> ChunkserverClient<tonic::transport::Channel> {
-        ChunkserverClient::connect(format!("http://{}", self.peer(server).address)).await.unwrap()
+    fn channel(&self, server: u64) -> Channel {
+        gfs_proto::net::patient_channel(Environment::of_test().net, &self.peer(server).address, DEADLINE)
+            .unwrap()
+    }
+
+    fn control(&self, server: u64) -> ChunkserverClient<Channel> {
+        ChunkserverClient::new(self.channel(server))
     }
 
     pub(crate) fn head(server: u64) -> Option<pb::OrderHead> {
@@ -366,7 +377,7 @@ impl Cluster {
                 chunk_bytes: CHUNK_BYTES,
                 ..Default::default()
             };
-            self.control(*server).await.store_version(request).await?;
+            self.control(*server).store_version(request).await?;
         }
         let head = Self::head(primary);
         let verify = members.len() == 1;
@@ -378,9 +389,9 @@ impl Cluster {
             allows_gaps,
             ..Default::default()
         };
-        let reply = self.control(primary).await.reconcile(request).await?.into_inner();
+        let reply = self.control(primary).reconcile(request).await?.into_inner();
         let request = pb::ActivateRequest { head, handle: CHUNK.raw(), version, ends_appends: false };
-        self.control(primary).await.activate(request).await?;
+        self.control(primary).activate(request).await?;
         Ok(reply)
     }
 

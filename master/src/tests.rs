@@ -5,7 +5,6 @@ mod volumes;
 
 use std::time::Duration;
 
-use gfs_proto::net::{Net, TcpNet};
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::{Environment, Result};
 use gfs_raft::{BootstrapConfig, Node, NodeConfig, StartMode};
@@ -25,11 +24,11 @@ struct Master {
 }
 
 async fn start(origin: StartMode) -> Master {
-    start_in(Environment::real(), origin).await
+    start_in(Environment::of_test(), origin).await
 }
 
 async fn start_in(environment: Environment, origin: StartMode) -> Master {
-    let listener = TcpNet.listen("127.0.0.1:0").await.unwrap();
+    let listener = environment.net.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_address().unwrap().to_string();
     let directory = tempfile::tempdir().unwrap();
     let (config, stop) = (NodeConfig::new(directory.path(), address.clone()), CancellationToken::new());

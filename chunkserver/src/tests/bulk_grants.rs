@@ -36,8 +36,7 @@ async fn take_part(cluster: &Cluster, server: u64, role: BulkRole, grant: pb::Bu
         source: Some(cluster.peer(1).into()),
         members: vec![1, 3],
     };
-    let mut client =
-        BulkGrantsClient::connect(format!("http://{}", cluster.peer(server).address)).await.unwrap();
+    let mut client = BulkGrantsClient::new(cluster.channel(server));
     Ok(client.take_part(order).await?.into_inner().taken.len() == 1)
 }
 

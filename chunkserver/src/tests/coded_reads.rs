@@ -35,9 +35,7 @@ impl Coded {
         cluster.write(1, &first, 0, data.clone()).await.unwrap();
         cluster.grant(2, &[1], &[1]).await.unwrap();
         cluster.read(1, 2).await;
-        let orders = async |server| {
-            ShardsClient::connect(format!("http://{}", cluster.peer(server).address)).await.unwrap()
-        };
+        let orders = async |server| ShardsClient::new(cluster.channel(server));
         let source =
             |server, index| pb::PieceSource { server: Some(cluster.peer(server).into()), index, pass: None };
         let handle = CHUNK.raw();
@@ -201,7 +199,7 @@ async fn an_excluded_member_serves_siblings_but_no_clients() {
     );
     let exclude = pb::ExcludeRequest { head: Cluster::head(1), handle: CHUNK.raw(), version: CODED_AT + 1 };
     coded.cluster.master.0.lock().denied = vec![CHUNK.raw(), shard_of(1).raw()];
-    coded.cluster.control(1).await.exclude(exclude).await.unwrap();
+    coded.cluster.control(1).exclude(exclude).await.unwrap();
     assert_eq!(
         coded.cluster.read_once(1, CODED_AT).await,
         Err(Error::NotValidated { handle: CHUNK, damaged: false })
@@ -231,7 +229,7 @@ async fn a_shard_takes_only_reads_that_name_its_description() {
     assert_eq!(outcome, Err(Error::NoSuchChunk { handle: CHUNK }));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_read_at_the_end_of_a_coded_chunk_is_held() {
     let coded = Coded::start(LENGTH).await;
     let started = tokio::time::Instant::now();

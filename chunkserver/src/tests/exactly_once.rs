@@ -233,7 +233,7 @@ impl Run {
             version: self.version,
             verify: false,
         };
-        let control = self.cluster.control(self.members[0]).await.collect(request).await;
+        let control = self.cluster.control(self.members[0]).collect(request).await;
         let content = control.unwrap().into_inner().content.unwrap();
         assert_eq!(content.first_kept.len(), self.clients.len(), "seed {seed}");
         let all: usize = self.clients.iter().map(|state| state.history.len()).sum();
@@ -241,7 +241,7 @@ impl Run {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn repeated_and_late_requests_are_applied_once() {
     for seed in 0..SEEDS {
         let mut run = Run::new(seed).await;

@@ -17,7 +17,7 @@ impl Cluster {
     async fn inspect(&self, server: u64) -> pb::InspectReplicaReply {
         let request =
             pb::InspectReplicaRequest { head: Self::head(server), handle: CHUNK.raw(), place: false };
-        self.control(server).await.inspect_replica(request).await.unwrap().into_inner()
+        self.control(server).inspect_replica(request).await.unwrap().into_inner()
     }
 
     /// Makes a grant to a single server, with or without an operator's decision.
@@ -37,7 +37,7 @@ impl Cluster {
             chunk_bytes: CHUNK_BYTES,
             ..Default::default()
         };
-        let stored = self.control(server).await.store_version(request).await?.into_inner();
+        let stored = self.control(server).store_version(request).await?.into_inner();
         assert!(stored.partial, "the replica stays partial until it adopts");
         let (head, handle) = (Self::head(server), CHUNK.raw());
         let reconcile = pb::ReconcileRequest {
@@ -48,9 +48,9 @@ impl Cluster {
             allows_gaps: true,
             ..Default::default()
         };
-        let reply = self.control(server).await.reconcile(reconcile).await?.into_inner();
+        let reply = self.control(server).reconcile(reconcile).await?.into_inner();
         let activate = pb::ActivateRequest { head, handle, version, ends_appends: false };
-        self.control(server).await.activate(activate).await?;
+        self.control(server).activate(activate).await?;
         Ok(reply)
     }
 }

@@ -53,7 +53,7 @@ async fn write_with_an_ended_mark_is_refused_unless_it_is_repeated() {
     assert_eq!(cluster.read(1, 1).await, "73");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn server_without_a_leader_takes_only_writes_without_a_mark() {
     let mut cluster = Cluster::with_marks(&[3]).await;
     cluster.write_until(3, true).await;

@@ -19,7 +19,7 @@ async fn offer(cluster: &Cluster) -> pb::PrefetchRequest {
     let request =
         pb::OfferReplicaRequest { head: Cluster::head(1), handle: CHUNK.raw(), ..Default::default() };
     let pb::OfferReplicaReply { offer, length, outline } =
-        cluster.control(1).await.offer_replica(request).await.unwrap().into_inner();
+        cluster.control(1).offer_replica(request).await.unwrap().into_inner();
     let (head, source) = (Cluster::head(3), Some(cluster.peer(1).into()));
     pb::PrefetchRequest { head, handle: CHUNK.raw(), source, offer, length, outline, ..Default::default() }
 }
@@ -30,7 +30,7 @@ async fn prefetched() -> Cluster {
     cluster.grant(1, &[1, 2], &[]).await.unwrap();
     let (write, bytes) = (cluster.mutation(1), [block_of(1), block_of(2), vec![3; BLOCK / 2]].concat());
     cluster.write(1, &write, 0, bytes.into()).await.unwrap();
-    let reply = cluster.control(3).await.prefetch(offer(&cluster).await).await.unwrap().into_inner();
+    let reply = cluster.control(3).prefetch(offer(&cluster).await).await.unwrap().into_inner();
     assert_eq!((reply.length, reply.complete), (2 * BLOCK_BYTES, true));
     cluster
 }
@@ -50,7 +50,7 @@ enum Meanwhile {
     AnotherGrant,
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn block_that_is_overwritten_after_its_prefetch_is_fetched_again() {
     use Meanwhile::*;
     for meanwhile in [Nothing, AnotherOffer, SourceRestarts, ReceiverRestarts, AnotherPrimary, AnotherGrant] {
@@ -91,6 +91,6 @@ async fn offer_ends_with_the_grant_that_it_was_for() {
     let cluster = prefetched().await;
     let late = offer(&cluster).await;
     cluster.grant(2, &[1, 2, 3], &[1, 2]).await.unwrap();
-    let error = Error::from(cluster.control(3).await.prefetch(late).await.unwrap_err());
+    let error = Error::from(cluster.control(3).prefetch(late).await.unwrap_err());
     assert!(matches!(error, Error::Changed { .. }), "{error}");
 }

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use gfs_proto::frame::Payload;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, DataId, RequestId, ServerId};
 use gfs_proto::link::{Mutation, Source};
-use gfs_proto::net::{Connection, Listener, Net, TcpNet};
+use gfs_proto::net::{Connection, Listener, Net};
 use gfs_proto::{Environment, Error, Result, pb};
 use parking_lot::Mutex;
 
@@ -35,7 +35,7 @@ async fn failed_copies_leave_nothing_and_can_be_repeated() {
         index: 2,
         ..Default::default()
     };
-    let mut control = cluster.control(1).await;
+    let mut control = cluster.control(1);
     assert_eq!(control.copy_replica(copied(50)).await.unwrap().into_inner().length, 200_000);
     assert_eq!(control.copy_replica(copied(50)).await.unwrap().into_inner().length, 200_000);
 
@@ -84,7 +84,7 @@ async fn failed_copies_leave_nothing_and_can_be_repeated() {
     cluster.restart(0).await;
     let master = cluster.master.clone();
     until("the server registers again", || master.0.lock().epochs.len() > heard).await;
-    let gone = cluster.control(1).await.collect(collect(52)).await.map(drop).map_err(Error::from);
+    let gone = cluster.control(1).collect(collect(52)).await.map(drop).map_err(Error::from);
     assert_eq!(gone, Err(Error::NoSuchChunk { handle: ChunkHandle::from_raw(52) }));
 }
 
@@ -106,7 +106,7 @@ async fn copy_shares_its_file_before_a_heartbeat_allows_it() {
             allows_links,
             ..Default::default()
         };
-        cluster.control(1).await.copy_replica(request).await.unwrap();
+        cluster.control(1).copy_replica(request).await.unwrap();
         let path =
             files.paths().into_iter().find(|path| path.to_string_lossy().contains(&format!("{copy:016x}")));
         let file = files.open(&path.unwrap(), gfs_proto::files::Open::Existing).unwrap();
@@ -121,7 +121,7 @@ async fn a_grant_of_version_0_is_refused() {
     assert!(matches!(refused, Err(Error::BadArgument { .. })), "{refused:?}");
     let head = Cluster::head(1);
     let inspect = pb::InspectReplicaRequest { head, handle: CHUNK.raw(), place: false };
-    assert!(!cluster.control(1).await.inspect_replica(inspect).await.unwrap().into_inner().present);
+    assert!(!cluster.control(1).inspect_replica(inspect).await.unwrap().into_inner().present);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -133,7 +133,7 @@ async fn a_replica_is_not_copied_over_itself() {
     let (head, handle) = (Cluster::head(1), CHUNK.raw());
     let (version, copy, copy_version) = (1, handle, 2);
     let over = pb::CopyReplicaRequest { head, handle, version, copy, copy_version, ..Default::default() };
-    let refused = cluster.control(1).await.copy_replica(over).await.map(drop).map_err(Error::from);
+    let refused = cluster.control(1).copy_replica(over).await.map(drop).map_err(Error::from);
     assert!(matches!(refused, Err(Error::BadArgument { .. })), "{refused:?}");
     assert_eq!(&cluster.read(1, 1).await[..], b"kept");
 }
@@ -162,7 +162,7 @@ async fn reconciliation_succeeds_only_if_all_members_adopt() {
 async fn is_active(cluster: &Cluster) -> Result<()> {
     let request =
         pb::ActivateRequest { head: Cluster::head(1), handle: CHUNK.raw(), version: 1, ends_appends: false };
-    cluster.control(1).await.activate(request).await.map(drop).map_err(Error::from)
+    cluster.control(1).activate(request).await.map(drop).map_err(Error::from)
 }
 
 /// The real network, except that the addresses in the first field refuse connections, and the one in the
@@ -178,19 +178,19 @@ impl Net for Cut {
         if self.1.lock().as_deref() == Some(address) {
             return Box::pin(std::future::pending());
         }
-        TcpNet.connect(address)
+        Box::pin(async move { Environment::of_test().net.connect(address).await })
     }
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
-        TcpNet.listen(address)
+        Box::pin(async move { Environment::of_test().net.listen(address).await })
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_primary_that_reaches_no_member_reports_itself() {
     let one = Err(Error::MemberFailed { handle: CHUNK, server: ServerId::from_raw(2) });
     for (cut, expected) in [(1..=1, one), (1..=2, Err(Error::CutOff { handle: CHUNK }))] {
         let net = Arc::new(Cut::default());
-        let environment = Environment { net: net.clone(), ..Environment::real() };
+        let environment = Environment { net: net.clone(), ..Environment::of_test() };
         let mut cluster = Cluster::start_in(environment, 3).await;
         cluster.grant(1, &[1, 2, 3], &[]).await.unwrap();
         *net.0.lock() = cut.map(|i| cluster.servers[i].peer.address.clone()).collect();
@@ -210,10 +210,10 @@ async fn a_primary_that_reaches_no_member_reports_itself() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_waiting_adoption_does_not_block_a_newer_one() {
     let net = Arc::new(Cut::default());
-    let environment = Environment { net: net.clone(), ..Environment::real() };
+    let environment = Environment { net: net.clone(), ..Environment::of_test() };
     let mut cluster = Cluster::start_in(environment, 3).await;
     cluster.grant(1, &[1, 2], &[]).await.unwrap();
     let mutation = cluster.mutation(1);
@@ -235,11 +235,11 @@ async fn a_waiting_adoption_does_not_block_a_newer_one() {
         chunk_bytes: CHUNK_BYTES,
         ..Default::default()
     };
-    let mut joins = cluster.control(3).await;
+    let mut joins = cluster.control(3);
     joins.store_version(store(3, 2, 1)).await.unwrap();
     let (cluster_id, handle) = (CLUSTER.to_string(), CHUNK.raw());
     let collect = pb::CollectRequest { cluster: cluster_id, server: 2, handle, version: 1, verify: false };
-    let content = cluster.control(2).await.collect(collect).await.unwrap().into_inner().content;
+    let content = cluster.control(2).collect(collect).await.unwrap().into_inner().content;
     let adopt = |version, primary: u64| pb::AdoptRequest {
         cluster: CLUSTER.to_string(),
         server: 3,
@@ -253,7 +253,7 @@ async fn a_waiting_adoption_does_not_block_a_newer_one() {
     let waiting = tokio::spawn(async move { waits.clone().adopt(first).await.map(drop) });
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert!(!waiting.is_finished());
-    cluster.control(2).await.store_version(store(2, 3, 2)).await.unwrap();
+    cluster.control(2).store_version(store(2, 3, 2)).await.unwrap();
     joins.store_version(store(3, 3, 2)).await.unwrap();
     joins.adopt(adopt(3, 2)).await.unwrap();
     // The older adoption ends with an error.
@@ -302,7 +302,7 @@ async fn a_write_needs_the_sync_of_every_member() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn validation_starts_when_the_heartbeat_is_sent() {
     let mut cluster = Cluster::start(1).await;
     cluster.grant(1, &[1], &[]).await.unwrap();

@@ -133,7 +133,7 @@ async fn restarted_primary_keeps_its_data_but_not_its_role() {
     // Neither a late activation nor a repeated order makes the server primary again.
     let request =
         pb::ActivateRequest { head: Cluster::head(1), handle: CHUNK.raw(), version: 1, ends_appends: false };
-    assert!(cluster.control(1).await.activate(request).await.is_err());
+    assert!(cluster.control(1).activate(request).await.is_err());
     cluster.grant(2, &[1, 2], &[1, 2]).await.unwrap();
     assert_eq!(cluster.append(1, &under(2, &again), b"more").await.unwrap().offset, 4);
     assert_eq!(cluster.append(1, &under(2, &mutation), b"kept").await.unwrap().offset, 0);
@@ -255,7 +255,7 @@ async fn grant_to_a_single_damaged_member_fails() {
     assert_eq!(cluster.read(1, 4).await, data);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn denied_and_excluded_chunks_are_not_served() {
     let mut cluster = Cluster::start(2).await;
     cluster.grant(1, &[1, 2], &[]).await.unwrap();
@@ -263,7 +263,7 @@ async fn denied_and_excluded_chunks_are_not_served() {
     cluster.append(1, &mutation, b"data").await.unwrap();
     cluster.read(2, 1).await;
     let request = pb::ExcludeRequest { head: Cluster::head(2), handle: CHUNK.raw(), version: 2 };
-    let epoch = cluster.control(2).await.exclude(request).await.unwrap().into_inner().epoch;
+    let epoch = cluster.control(2).exclude(request).await.unwrap().into_inner().epoch;
     assert_eq!(Some(&epoch), cluster.master.0.lock().epochs.last());
     let refused = Err(Error::NotValidated { handle: CHUNK, damaged: false });
     assert_eq!(cluster.read_once(2, 1).await, refused);
@@ -287,10 +287,10 @@ async fn denied_and_excluded_chunks_are_not_served() {
     assert!(cluster.master.0.lock().epochs.len() > 2, "an expired validation starts a new epoch");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn server_stops_serving_3_s_after_the_last_heartbeat() {
     let clock = Arc::new(SetBack { real: SystemClock::new(), back_ms: AtomicU64::new(0) });
-    let environment = Environment { clock: clock.clone(), ..Environment::real() };
+    let environment = Environment { clock: clock.clone(), ..Environment::of_test() };
     let mut cluster = Cluster::start_in(environment, 1).await;
     cluster.grant(1, &[1], &[]).await.unwrap();
     let mutation = cluster.mutation(1);
@@ -312,7 +312,7 @@ async fn server_stops_serving_3_s_after_the_last_heartbeat() {
 async fn only_orders_of_the_newest_leader_are_obeyed() {
     let cluster = Cluster::start(1).await;
     let head = Cluster::head(1).unwrap();
-    let mut control = cluster.control(1).await;
+    let mut control = cluster.control(1);
     let mut probe = async |head: pb::OrderHead| -> Result<()> {
         let request = pb::ProbeRequest { head: Some(head) };
         control.probe(request).await.map(drop).map_err(Error::from)
@@ -332,7 +332,7 @@ async fn a_deletion_does_not_remove_a_newer_version() {
     let cluster = Cluster::start(1).await;
     cluster.grant(1, &[1], &[]).await.unwrap();
     cluster.grant(2, &[1], &[1]).await.unwrap();
-    let mut control = cluster.control(1).await;
+    let mut control = cluster.control(1);
     let order = |version_max| pb::DeleteReplicaRequest {
         head: Cluster::head(1),
         handle: CHUNK.raw(),
@@ -362,7 +362,7 @@ async fn garbage_on_the_port_does_not_stop_the_server() {
         drop(tokio::time::timeout(DEADLINE, connection.read_to_end(&mut answer)).await.unwrap());
     }
     let probe = pb::ProbeRequest { head: Cluster::head(1) };
-    cluster.control(1).await.probe(probe).await.unwrap();
+    cluster.control(1).probe(probe).await.unwrap();
 }
 
 /// The request ids that one member has for the chunk, as the primary collects them.
@@ -374,11 +374,11 @@ pub(super) async fn request_ids(cluster: &Cluster, server: u64, version: u64) ->
         version,
         verify: false,
     };
-    let content = cluster.control(server).await.collect(request).await.unwrap().into_inner().content.unwrap();
+    let content = cluster.control(server).collect(request).await.unwrap().into_inner().content.unwrap();
     content.requests.iter().filter_map(|one| one.request).map(|id| (id.client, id.sequence)).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn members_agree_after_forgetting_expired_sessions() {
     let mut cluster = Cluster::start(3).await;
     cluster.master.0.lock().keep_ms = 1000;
@@ -478,7 +478,7 @@ async fn new_member_serves_readers_during_the_next_repair() {
         chunk_bytes: CHUNK_BYTES,
         ..Default::default()
     };
-    let mut control = cluster.control(2).await;
+    let mut control = cluster.control(2);
     control.store_version(repair.clone()).await.unwrap();
     assert_eq!(cluster.read(2, 2).await, &b"cold"[..]);
     // A new leader resumes the grant for a truncation.

@@ -48,7 +48,7 @@ impl Cluster {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn outdated_directory_serves_reads_only_after_a_grant() {
     let cluster = Cluster::with_an_older_copy().await;
     let refused: Result<_> = Err(Error::NotValidated { handle: CHUNK, damaged: false });
@@ -65,7 +65,7 @@ async fn outdated_directory_serves_reads_only_after_a_grant() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn outdated_replica_is_used_if_no_newer_one_is_left() {
     let mut cluster = Cluster::with_an_older_copy().await;
     cluster.kill(0).await;
@@ -73,7 +73,7 @@ async fn outdated_replica_is_used_if_no_newer_one_is_left() {
     assert_eq!(&cluster.read(2, 2).await[..], b"old ");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn restarted_member_applies_nothing_before_a_leader_answers() {
     let mut cluster = Cluster::start(2).await;
     cluster.grant(1, &[1, 2], &[]).await.unwrap();
@@ -87,7 +87,7 @@ async fn restarted_member_applies_nothing_before_a_leader_answers() {
     append.await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn read_only_disk_stores_no_version_before_a_leader_answers() {
     let mut cluster = Cluster::start(2).await;
     cluster.grant(1, &[1], &[]).await.unwrap();
@@ -104,7 +104,7 @@ async fn read_only_disk_stores_no_version_before_a_leader_answers() {
     assert_eq!(&cluster.read(2, 2).await[..], b"last copy");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn up_to_date_copy_of_a_directory_serves_at_once() {
     let mut cluster = Cluster::start(2).await;
     cluster.grant(1, &[1, 2], &[]).await.unwrap();

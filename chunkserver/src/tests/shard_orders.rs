@@ -69,8 +69,8 @@ impl Leader {
         leader
     }
 
-    async fn orders(&self, server: u64) -> ShardsClient<tonic::transport::Channel> {
-        ShardsClient::connect(format!("http://{}", self.cluster.peer(server).address)).await.unwrap()
+    async fn orders(&self, server: u64) -> ShardsClient<Channel> {
+        ShardsClient::new(self.cluster.channel(server))
     }
 
     fn source(&self, server: u64, index: Option<u32>) -> pb::PieceSource {
@@ -83,8 +83,14 @@ impl Leader {
 
     async fn describe(&self, version: u64) -> Result<pb::DescribeChunkReply> {
         let (head, handle) = (Cluster::head(1), CHUNK.raw());
-        let order = pb::DescribeChunkRequest { head, handle, version, data_shards: 2, allows_xxh3: true,
-            parity_shards: 2 };
+        let order = pb::DescribeChunkRequest {
+            head,
+            handle,
+            version,
+            data_shards: 2,
+            allows_xxh3: true,
+            parity_shards: 2,
+        };
         Ok(self.orders(1).await.describe_chunk(order).await?.into_inner())
     }
 
@@ -150,7 +156,7 @@ impl Leader {
     async fn delete(&self, server: u64, handle: u64, version_max: u64) -> bool {
         let order =
             pb::DeleteReplicaRequest { head: Cluster::head(server), handle, version_max, more: Vec::new() };
-        self.cluster.control(server).await.delete_replica(order).await.unwrap().into_inner().deleted
+        self.cluster.control(server).delete_replica(order).await.unwrap().into_inner().deleted
     }
 
     /// Reads as soon as the server's piece is validated.
@@ -200,7 +206,7 @@ async fn parity_alone_gives_back_bytes_and_request_ids() {
     assert!(leader.cluster.read(2, 4).await == content());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn late_orders_never_undo_a_write() {
     let mut leader = Leader::with_coded_chunk().await;
     leader.decode(2, 3, &[0, 1]).await.unwrap();
@@ -243,7 +249,7 @@ async fn shard_that_spoils_a_decoding_is_flagged_until_repaired() {
         let server = u64::from(index) + 1;
         let order =
             pb::InspectReplicaRequest { head: Cluster::head(server), handle: stored(index), place: false };
-        leader.cluster.control(server).await.inspect_replica(order).await.unwrap().into_inner().corrupt_blocks
+        leader.cluster.control(server).inspect_replica(order).await.unwrap().into_inner().corrupt_blocks
     };
     leader.decode(4, 3, &[0, 1, 2]).await.unwrap();
     assert_eq!([corrupt_blocks(0).await, corrupt_blocks(1).await, corrupt_blocks(2).await], [0, 2, 0]);
@@ -306,7 +312,7 @@ async fn grants_refuse_pieces_of_an_older_content() {
         ..Default::default()
     };
     let join_as_shard = pb::StoreVersionRequest { handle: stored(2), base: Vec::new(), ..turn_back.clone() };
-    let mut control = leader.cluster.control(3).await;
+    let mut control = leader.cluster.control(3);
     assert_eq!(control.store_version(turn_back).await.map(drop).map_err(Error::from), absent);
     let refused = control.store_version(join_as_shard).await.map_err(Error::from);
     assert!(matches!(refused, Err(Error::BadArgument { .. })));
@@ -328,12 +334,12 @@ async fn only_the_newest_piece_serves_after_a_power_cut() {
     assert!(matches!(leader.read(1, CHUNK, 3, BLOCK).await, Err(Error::VersionMismatch { .. })));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn shard_stays_silent_after_its_grant_has_ended() {
     let leader = Leader::with_coded_chunk().await;
     leader.read(2, CHUNK, 3, 0).await.unwrap();
     let exclusion = pb::ExcludeRequest { head: Cluster::head(2), handle: CHUNK.raw(), version: 4 };
-    leader.cluster.control(2).await.exclude(exclusion).await.unwrap();
+    leader.cluster.control(2).exclude(exclusion).await.unwrap();
     // Server 1 stays a member, and then loses its new replica.
     leader.decode(1, 3, &[0, 1]).await.unwrap();
     leader.cluster.grant(4, &[1], &[1]).await.unwrap();
@@ -372,7 +378,7 @@ async fn copies_of_a_coded_chunk_have_any_length() {
             "{length:?}"
         );
         let inspect = pb::InspectReplicaRequest { head: Cluster::head(2), handle, place: true };
-        let found = leader.cluster.control(2).await.inspect_replica(inspect).await.unwrap().into_inner();
+        let found = leader.cluster.control(2).inspect_replica(inspect).await.unwrap().into_inner();
         assert_eq!((found.file, found.index, found.supersedes_below), (8, 5, length.map_or(1, |_| handle)));
     }
     assert!(!leader.delete(2, CHUNK.raw(), 9).await, "the original stays coded");

@@ -29,7 +29,12 @@ pub(crate) fn server_on(directories: &[&str]) -> (MemoryFiles, Arc<Chunkserver>)
 /// Like [`server_on`], with this clock and network.
 pub(crate) fn server_in(environment: Environment, directories: &[&str]) -> (MemoryFiles, Arc<Chunkserver>) {
     let files = MemoryFiles::new(1 << 30);
-    let options = Options { segment_bytes: 1 << 20, headroom_bytes: 1 << 20, ..Options::default() };
+    let options = Options {
+        segment_bytes: 1 << 20,
+        headroom_bytes: 1 << 20,
+        workers: environment.workers.clone(),
+        ..Options::default()
+    };
     let directories: Vec<PathBuf> = directories.iter().map(PathBuf::from).collect();
     let store = Store::open(&directories, options, Arc::new(files.clone()), &SystemRandom).unwrap();
     let server = Chunkserver::new(store, &environment, gfs_proto::access::Gate::in_memory(&environment));
@@ -159,7 +164,7 @@ fn only_a_stopped_disk_loses_its_chunks() {
     assert_eq!(changes, [(handle, Change::Removed)]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_member_serves_an_idle_chunk_after_a_restart() {
     let mut cluster = Cluster::start(2).await;
     cluster.grant(1, &[1, 2], &[]).await.unwrap();

@@ -110,9 +110,9 @@ impl Cluster {
                 chunk_bytes: CHUNK_BYTES,
                 ..Default::default()
             };
-            self.control(*server).await.store_version(request).await.unwrap();
+            self.control(*server).store_version(request).await.unwrap();
         }
-        let (mut control, head) = (self.control(primary).await, group.head(primary));
+        let (mut control, head) = (self.control(primary), group.head(primary));
         let request = pb::ReconcileRequest { head: head.clone(), handle, version, ..Default::default() };
         control.reconcile(request).await.unwrap();
         control.activate(pb::ActivateRequest { head, handle, version, ends_appends: false }).await.unwrap();
@@ -164,7 +164,7 @@ fn not_validated(group: &FakeGroup) -> Result<Bytes> {
     Err(Error::NotValidated { handle: ChunkHandle::from_raw(group.id(1)), damaged: false })
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn each_group_hears_only_of_its_own_replicas_and_sessions() {
     let (mut cluster, groups) = Cluster::with_volumes(2).await;
     for group in &groups {
@@ -206,7 +206,7 @@ async fn orders_about_replicas_of_other_groups_are_refused() {
     for group in &groups {
         cluster.fill(group).await;
     }
-    let mut control = cluster.control(1).await;
+    let mut control = cluster.control(1);
     for (sender, owner) in [(0, 1), (1, 0), (1, 2)].map(|(sender, owner)| (&groups[sender], &groups[owner])) {
         let (own, foreign) = (sender.id(1), owner.id(1));
         let refused = control.delete_replica(sender.deletion(foreign, &[])).await.unwrap_err();
@@ -238,7 +238,7 @@ async fn orders_about_replicas_of_other_groups_are_refused() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn reused_number_is_refused_and_moved_masters_are_followed() {
     let (mut cluster, [root, first, second]) = Cluster::with_volumes(1).await;
     cluster.fill(&first).await;
@@ -268,7 +268,7 @@ async fn volume_is_on_the_disk_before_its_masters_hear_of_the_server() {
     volume.wait_for_heartbeats(1).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn refusal_by_a_volume_does_not_end_the_server() {
     let mut cluster = Cluster::start(1).await;
     let (root, volume) = (FakeGroup::root_of(&cluster), FakeGroup::start(1, 11).await);
@@ -280,7 +280,7 @@ async fn refusal_by_a_volume_does_not_end_the_server() {
     cluster.stop_cleanly().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn lost_volume_is_left_at_once_and_removed_one_when_swept() {
     let (mut cluster, [root, lost, removed]) = Cluster::with_volumes(1).await;
     cluster.fill(&lost).await;
@@ -293,7 +293,7 @@ async fn lost_volume_is_left_at_once_and_removed_one_when_swept() {
         cluster.read_in(&lost, 1, 1).await,
         Err(Error::MemberFailed { handle, server: ServerId::from_raw(1) })
     );
-    let mut control = cluster.control(1).await;
+    let mut control = cluster.control(1);
     assert!(control.delete_replica(lost.deletion(lost.id(1), &[])).await.is_err());
     assert!(control.delete_replica(removed.deletion(removed.id(1), &[])).await.unwrap().get_ref().deleted);
     removed.wait_for_silence(&root).await;
@@ -310,7 +310,7 @@ async fn lost_volume_is_left_at_once_and_removed_one_when_swept() {
     cluster.wait_for_content(&lost, 1, 1).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn replaced_masters_are_not_followed_again() {
     let (mut cluster, [root, replaced, _]) = Cluster::with_volumes(1).await;
     let mut restored = FakeGroup::start(1, 11).await;
@@ -349,7 +349,7 @@ async fn directory_that_one_leader_finds_outdated_is_so_for_all() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn newer_policy_of_a_volume_is_not_taken_but_awaited() {
     let (mut cluster, [root, volume, other]) = Cluster::with_volumes(1).await;
     cluster.fill(&volume).await;

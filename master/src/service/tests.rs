@@ -122,15 +122,15 @@ impl Stage {
         Self::start_in(tempfile::tempdir().unwrap(), start).await
     }
     async fn start_in(dir: tempfile::TempDir, start: Start) -> Self {
-        let listener = TcpNet.listen("127.0.0.1:0").await.unwrap();
+        let listener = Environment::of_test().net.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_address().unwrap().to_string();
         let stop = CancellationToken::new();
         let config = MasterConfig::new(dir.path(), start);
-        let running = tokio::spawn(run(config, Environment::real(), listener, stop.clone()));
+        let running = tokio::spawn(run(config, Environment::of_test(), listener, stop.clone()));
         Self { address, stop, running, _dir: dir }
     }
     fn channel(&self) -> Channel {
-        channel(Arc::new(TcpNet), &self.address, Duration::from_secs(5)).unwrap()
+        channel(Environment::of_test().net, &self.address, Duration::from_secs(5)).unwrap()
     }
     /// Repeats a call while the master is unavailable, does not lead yet or is still granting a lease.
     async fn patiently<T>(
@@ -325,7 +325,7 @@ async fn deleted_files_can_be_restored_or_removed_for_good() {
 
 /// Starts a fake chunkserver without replicas, and waits until the master answers it as the leader.
 async fn chunkserver(stage: &Stage, number: u8, yes: Yes) -> u64 {
-    let listener: Box<dyn Listener> = TcpNet.listen("127.0.0.1:0").await.unwrap();
+    let listener: Box<dyn Listener> = Environment::of_test().net.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_address().unwrap().to_string();
     let serving = tonic::transport::Server::builder().add_service(ChunkserverServer::new(yes));
     let connections = accept_connections(
@@ -378,7 +378,7 @@ async fn heartbeat(stage: &Stage, server: u64, reported: u64) -> pb::HeartbeatRe
     registry.heartbeat(request).await.unwrap().into_inner()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_members_of_a_new_chunk_are_validated() {
     let stage = Stage::new().await;
     let client = stage.session().await;
@@ -464,7 +464,7 @@ async fn clients_without_a_session_are_reported_as_expired() {
     stage.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_lookups_of_old_state_work_without_a_quorum() {
     let stage = Stage::new().await;
     // Wait until the master leads: only then can a session be opened.

@@ -53,7 +53,7 @@ impl Group {
         let mut ticket = 0;
         until("the comparison ends", async || {
             let channel =
-                net::channel(std::sync::Arc::new(TcpNet), &self.leader().await.address, TIMEOUT).ok()?;
+                net::channel(Environment::of_test().net, &self.leader().await.address, TIMEOUT).ok()?;
             let reply =
                 Client::new(channel).checks().compare_all(pb::CompareAllRequest { ticket }).await.ok()?;
             let reply = reply.into_inner();
@@ -92,7 +92,7 @@ impl Group {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn stale_row_in_a_cache_raises_the_alarm() {
     for is_leader in [false, true] {
         let group = Group::start().await;
@@ -105,7 +105,7 @@ async fn stale_row_in_a_cache_raises_the_alarm() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn command_with_another_result_raises_the_alarm() {
     for is_leader in [false, true] {
         let group = Group::start().await;
@@ -121,7 +121,7 @@ async fn command_with_another_result_raises_the_alarm() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rounds_reach_a_late_row_without_being_asked() {
     let group = Group::start().await;
     let file = |number| {
@@ -176,7 +176,7 @@ fn commands_of_coded_file(handle: ChunkHandle) -> Vec<Command> {
 }
 
 // Guard complete_on_one_opinion.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn witness_without_reports_of_the_shards_keeps_the_replica() {
     let group = Group::start().await;
     let handle = read::next_chunk_handle(&group.leader().await.node.view()).unwrap();

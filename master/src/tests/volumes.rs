@@ -42,7 +42,7 @@ impl Lone {
     async fn start(mode: StartMode) -> Self {
         let clock = Arc::new(ClockAhead { real: SystemClock::new(), ahead: Mutex::default() });
         Self {
-            master: start_in(Environment { clock: clock.clone(), ..Environment::real() }, mode).await,
+            master: start_in(Environment { clock: clock.clone(), ..Environment::of_test() }, mode).await,
             clock,
         }
     }
@@ -71,7 +71,7 @@ impl Lone {
     }
 
     fn channel(&self) -> Channel {
-        net::channel(Arc::new(TcpNet), &self.master.address, TIMEOUT).unwrap()
+        net::channel(Environment::of_test().net, &self.master.address, TIMEOUT).unwrap()
     }
     fn client(&self) -> Client {
         Client::of_cluster(self.channel(), self.master.node.cluster())
@@ -140,7 +140,7 @@ async fn volume_serves_for_ten_minutes_without_updates() {
     volume.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn lost_volume_keeps_its_path_while_it_may_serve() {
     let root = Lone::root_group().await;
     let volume = root.add_volume("/v").await;
@@ -163,7 +163,7 @@ async fn lost_volume_keeps_its_path_while_it_may_serve() {
     root.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn group_hears_only_of_its_own_replicas_and_sessions() {
     let root = Lone::root_group().await;
     let volume = root.add_volume("/v").await;
@@ -182,7 +182,7 @@ async fn group_hears_only_of_its_own_replicas_and_sessions() {
     tokio::join!(root.stop(), volume.stop());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn number_that_a_chunkserver_knows_is_not_given_out() {
     let root = Lone::root_group().await;
     let server = root.register(0, &[]).await.unwrap();

@@ -9,6 +9,7 @@ pub mod link;
 pub mod net;
 pub mod outcome;
 pub mod retry;
+mod simulated;
 mod system;
 pub mod tls;
 pub mod trace;

@@ -9,7 +9,7 @@ use crate::NodeConfig;
 async fn new_master_gets_a_checkpoint_and_the_log_stays() {
     let adjust = |config: NodeConfig| NodeConfig { log_keep: 1000, replay_entries_max: 20, ..config };
     let dir = tempfile::tempdir().unwrap();
-    let group = [start_adjusted(&Environment::real(), dir, &own_address(), bootstrap(), adjust).await];
+    let group = [start_adjusted(&Environment::of_test(), dir, &own_address(), bootstrap(), adjust).await];
     // Too few entries for a scheduled checkpoint, on either master.
     for number in 0..30 {
         make(&group, &format!("d{number}")).await;

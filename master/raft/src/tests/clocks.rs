@@ -30,9 +30,9 @@ fn is_right(date: UnixMs) -> bool {
     date.since(now).max(now.since(date)) < NEAR
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn leader_with_a_wrong_clock_uses_common_time() {
-    let wrong = Environment { clock: Arc::new(Ahead(SystemClock::new())), ..Environment::real() };
+    let wrong = Environment { clock: Arc::new(Ahead(SystemClock::new())), ..Environment::of_test() };
     let first = start(bootstrap()).await;
     let second = start(first.joining(false)).await;
     let third = start_with(&wrong, first.joining(false)).await;

@@ -38,7 +38,7 @@ async fn only_lookups_skip_the_round_and_only_from_version_14() {
     assert!(node.read_index().now_or_never().is_none());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn lookup_waits_for_what_a_shadow_has_applied() {
     let group = [start(bootstrap()).await];
     let node = group[leader(&group).await].node.clone();
@@ -51,7 +51,7 @@ async fn lookup_waits_for_what_a_shadow_has_applied() {
     assert!(!exists(&node, "new") && !answers_at_once(&node));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn successor_commits_nothing_while_a_confirmation_counts() {
     let group = group().await;
     let mut quickest = Duration::MAX;
@@ -74,7 +74,7 @@ async fn successor_commits_nothing_while_a_confirmation_counts() {
     assert!((SUCCESSOR_WAIT..Duration::MAX).contains(&quickest), "{quickest:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn waiting_successor_does_not_call_itself_unavailable() {
     let group = group().await;
     let mut refusals = Vec::new();

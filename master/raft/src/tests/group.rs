@@ -141,7 +141,7 @@ async fn tell_clock(node: Node, stop: CancellationToken) {
 }
 
 pub(super) async fn start_at(dir: TempDir, address: &str, start_mode: StartMode) -> Running {
-    start_in(&Environment::real(), dir, address, start_mode).await
+    start_in(&Environment::of_test(), dir, address, start_mode).await
 }
 
 async fn start_in(environment: &Environment, dir: TempDir, address: &str, start_mode: StartMode) -> Running {
@@ -178,7 +178,7 @@ pub(super) async fn start_adjusted(
 }
 
 pub(super) async fn start(start_mode: StartMode) -> Running {
-    start_with(&Environment::real(), start_mode).await
+    start_with(&Environment::of_test(), start_mode).await
 }
 
 /// A loopback address for one node alone. So no other socket can get the node's port while the node is down.
@@ -332,7 +332,7 @@ async fn committed_commands_survive_restarts_of_all_masters() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn follower_whose_timer_rested_is_elected_by_it() {
     let mut group = group().await;
     let behind = group.remove((leader(&group).await + 1) % 3).kill().await;
@@ -404,7 +404,7 @@ async fn follower_reads_are_linearizable() {
     assert!(matches!(proposed, Err(Error::Unavailable { .. } | Error::NotLeader { .. })), "{proposed:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn leader_hands_over_on_request_and_on_shutdown() {
     let mut group = group().await;
     let lead = leader(&group).await;
@@ -436,7 +436,7 @@ async fn leader_hands_over_on_request_and_on_shutdown() {
 
 /// A crash during a join leaves a silent member, whose directory does not contain the member's id. With a
 /// short log, this member hardly lags. If it were promoted, the group of two could never commit again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn silent_learner_is_not_promoted() {
     let first = start(bootstrap()).await;
     first.node.add_learner(MasterId::from_raw(1000), "127.0.0.1:1", false).await.unwrap();
@@ -452,7 +452,7 @@ async fn silent_learner_is_not_promoted() {
     make(&group, "a").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn learner_is_promoted_only_after_it_has_applied_the_log() {
     let first = start(bootstrap()).await;
     let new = start(first.joining(true)).await;
@@ -568,7 +568,7 @@ async fn failed_start_still_deletes_unfinished_checkpoints() {
     // Make RocksDB fail, as it would on a full disk.
     std::fs::write(path.join("log/CURRENT"), "MANIFEST-none\n").unwrap();
     let config = config(&stopped.dir, &stopped.address);
-    assert!(Node::start(config, &stopped.start_mode, &Environment::real()).await.is_err());
+    assert!(Node::start(config, &stopped.start_mode, &Environment::of_test()).await.is_err());
     assert!(unfinished.iter().all(|directory| !directory.exists()));
     assert!(
         path.join("state")
@@ -603,7 +603,8 @@ async fn misdirected_messages_are_refused() {
     assert!(matches!(wrong, Error::UnsupportedVersion { found: 2, .. }), "{wrong}");
     let wrong = refused(service.transfer_leader(message(cluster, 1, 1)).await);
     assert!(matches!(wrong, Error::BadArgument { .. }), "{wrong}");
-    let second = Node::start(config(&running.dir, "127.0.0.1:1"), &bootstrap(), &Environment::real()).await;
+    let second =
+        Node::start(config(&running.dir, "127.0.0.1:1"), &bootstrap(), &Environment::of_test()).await;
     assert!(second.unwrap_err().to_string().contains("another process"));
 }
 
@@ -655,7 +656,7 @@ async fn member_that_lost_its_log_is_refused_at_start() {
         std::fs::remove_file(file.unwrap().path()).unwrap();
     }
     let config = config(&stopped.dir, &stopped.address);
-    let refused = Node::start(config, &stopped.start_mode, &Environment::real()).await.unwrap_err();
+    let refused = Node::start(config, &stopped.start_mode, &Environment::of_test()).await.unwrap_err();
     assert!(matches!(refused, Error::BadArgument { .. }), "{refused}");
     assert!(refused.to_string().contains("new member"), "{refused}");
 }

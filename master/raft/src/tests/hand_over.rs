@@ -4,7 +4,7 @@ use gfs_proto::Error;
 
 use super::group::{TIMEOUT, group, leader, make, until};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn dead_voter_is_neither_chosen_nor_waited_for() {
     let mut group = group().await;
     make(&group, "early").await;
@@ -25,7 +25,7 @@ async fn dead_voter_is_neither_chosen_nor_waited_for() {
     assert!(!node.inner.succession.others_can_elect(TIMEOUT).await);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn leader_that_hands_over_does_not_call_running_masters_silent() {
     let mut group = group().await;
     make(&group, "early").await;

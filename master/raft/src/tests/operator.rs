@@ -43,7 +43,7 @@ async fn remove(group: &[Running], id: MasterId) -> gfs_proto::Result<()> {
     ask_leader(group, async |node| node.remove(id).await).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn operator_can_add_and_remove_masters() {
     let mut group = group().await;
     let shadow = start(group[0].joining(true)).await;
@@ -74,7 +74,7 @@ async fn operator_can_add_and_remove_masters() {
     assert!(matches!(remove(&group, MasterId::from_raw(77)).await, Err(Error::NotFound { .. })));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn removal_that_costs_the_quorum_is_refused() {
     let mut group = group().await;
     let leads = leader(&group).await;
@@ -90,7 +90,7 @@ async fn removal_that_costs_the_quorum_is_refused() {
     assert_eq!(group[0].node.membership().len(), 2);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn operator_chooses_the_leader() {
     let group = group().await;
     let next = group[(leader(&group).await + 1) % 3].id();

@@ -22,7 +22,7 @@ fn on_another_host(address: &str) -> String {
     own_address().replace(":0", &format!(":{port}"))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn new_master_at_same_address_replaces_dead_voter() {
     let mut group = group().await;
     let leads = leader(&group).await;
@@ -46,7 +46,7 @@ async fn new_master_at_same_address_replaces_dead_voter() {
     drop(next);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn moved_master_keeps_its_vote() {
     let mut group = group().await;
     let leads = leader(&group).await;
@@ -87,7 +87,7 @@ fn voters_of(running: &Running) -> BTreeSet<MasterId> {
     members.filter(|member| member.voter).map(|member| member.id).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn two_learners_promoted_together_both_vote() {
     let mut group = group().await;
     let leads = leader(&group).await;
@@ -114,7 +114,7 @@ async fn two_learners_promoted_together_both_vote() {
     until("both vote", || voters_of(&group[0]) == all).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn leader_does_not_flood_follower_that_lost_entries() {
     let mut group = group().await;
     make(&group, "early").await;
@@ -149,7 +149,7 @@ async fn leader_does_not_flood_follower_that_lost_entries() {
     assert!(*forgetful.node.watch_applied_index().borrow() < last || term() > first_term);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn master_that_moved_while_others_were_down_is_found() {
     let mut group = group().await;
     make(&group, "early").await;
@@ -172,7 +172,7 @@ async fn master_that_moved_while_others_were_down_is_found() {
     moved.applies(make(&group, "late").await).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn master_that_moved_right_after_joining_is_found() {
     let first = start(bootstrap()).await;
     let dir = tempfile::tempdir().unwrap();
@@ -186,7 +186,7 @@ async fn master_that_moved_right_after_joining_is_found() {
     moved.applies(last).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn replaced_master_stops_and_says_what_to_do() {
     let mut group = group().await;
     let leads = leader(&group).await;
@@ -204,7 +204,7 @@ async fn replaced_master_stops_and_says_what_to_do() {
     anew.applies(make(&group, "after").await).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn replaced_shadow_is_removed_from_the_group() {
     let first = start(bootstrap()).await;
     let lost = start(first.joining(true)).await.kill().await;
@@ -233,7 +233,7 @@ async fn stop_all(group: Vec<Running>) -> Vec<Stopped> {
     futures::future::join_all(group.into_iter().map(Running::kill)).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn masters_that_all_moved_find_each_other() {
     let group = group().await;
     make(&group, "early").await;

@@ -61,7 +61,7 @@ async fn use_ids(group: &[Running], name: &str) -> (BTreeSet<String>, Term) {
     (ids, group[leader(group).await].node.leadership().borrow().term)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn masters_restored_from_a_copy_reuse_no_ids() {
     let group = group().await;
     make(&group, "early").await;
@@ -82,7 +82,7 @@ async fn masters_restored_from_a_copy_reuse_no_ids() {
     assert!(later_term > term, "chunkservers remember {term}, and refuse orders of {later_term}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn restart_of_one_master_skips_no_ids() {
     let mut group = group().await;
     let (before, term) = use_ids(&group, "before").await;

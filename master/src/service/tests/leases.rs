@@ -127,7 +127,7 @@ async fn reader_of_a_shared_chunk_causes_no_copy() {
     stage.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn outdated_handle_yields_the_current_chunk() {
     let (stage, yes) = (Stage::new().await, Yes::default());
     let (client, file, leases) = written(&stage, &yes).await;
@@ -150,7 +150,7 @@ async fn outdated_handle_yields_the_current_chunk() {
     stage.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn early_chunk_waits_for_the_one_before_it() {
     let (stage, yes) = (Stage::new().await, Yes::default());
     let (client, file, _) = written(&stage, &yes).await;

@@ -9,13 +9,10 @@ use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, join_all};
 use gfs_types::frame::{self, Frame, Head, Kind, Payload};
 use gfs_types::id::{ChunkHandle, ChunkVersion, DataId};
-use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::net::{Connection, Listener, Net, Stream};
-
-impl Stream for DuplexStream {}
+use crate::net::{Connection, Listener, Net};
 
 /// A network in memory; the test plays the server. Without sockets, a test with paused time can check exact
 /// durations.
