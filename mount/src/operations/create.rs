@@ -44,7 +44,10 @@ impl Tree {
         flags: OFlags,
     ) -> KernelResult<(KernelEntry, u64)> {
         let update = self.initial_attributes(directory, wanted).await?;
-        if let Some(created) = self.try_create_locally((directory, utf8_name(new_name)?), update).await? {
+        // A file that stays empty takes one call either way, and its times would change when the masters learn of it.
+        if flags.intersects(OFlags::WRONLY | OFlags::RDWR)
+            && let Some(created) = self.try_create_locally((directory, utf8_name(new_name)?), update).await?
+        {
             return Ok(created);
         }
         self.claim_if_due(directory);

@@ -318,6 +318,21 @@ fn make_many(directory: &Path, name: &str) {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn file_that_is_created_for_reading_keeps_its_times() {
+    require!(Need::Fuse);
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let (mount, client) = (Mounted::new(&cluster, "one", &[]).unwrap(), cluster.connect().await.unwrap());
+    make_many(mount.point(), "other");
+    let flags = OFlags::CREATE | OFlags::RDONLY;
+    let file = File::from(rustix::fs::open(mount.point().join("lock"), flags, Mode::RUSR).unwrap());
+    let shown = file.metadata().unwrap().modified().unwrap();
+    let stored = eventually("the file is stored", TIMEOUT, async || Ok(client.attributes("/lock").await?));
+    assert_eq!(stored.await.unwrap().modified, shown);
+    drop(file);
+    mount.stop().unwrap();
+}
+
 /// A mount that makes many files in a directory answers before the masters know them. Other hosts must not notice this.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_name_can_be_made_by_one_host_only() {
