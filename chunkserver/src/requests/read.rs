@@ -94,7 +94,7 @@ fn is_quick_to_plan(server: &Chunkserver, request: &ReadRequest) -> bool {
     let is_sent_from_file =
         !verify && offset.is_multiple_of(BLOCK_BYTES) && length.is_multiple_of(BLOCK_BYTES);
     // If the chunk ends before the range does, its last block is read.
-    (is_sent_from_file && server.store.is_open_up_to(handle, offset.saturating_add(length)))
+    (is_sent_from_file && server.store.has_open_file_up_to(handle, offset.saturating_add(length)))
         || is_quick_to_read(server, request)
 }
 

@@ -377,8 +377,8 @@ impl Store {
             .is_ok_and(|(disk, chunk)| replicas::read::is_in_memory(disk, &chunk, offset, length))
     }
     /// Whether [`Store::file_range`] will probably wait for nothing if the range ends here.
-    pub(crate) fn is_open_up_to(&self, handle: ChunkHandle, end: u32) -> bool {
-        self.find(handle).is_ok_and(|(disk, chunk)| replicas::read::is_open_up_to(disk, &chunk, end))
+    pub(crate) fn has_open_file_up_to(&self, handle: ChunkHandle, end: u32) -> bool {
+        self.find(handle).is_ok_and(|(disk, chunk)| replicas::read::has_open_file_up_to(disk, &chunk, end))
     }
     /// Whole blocks below the chunk's length, to be sent from the file. `offset` and `length` are multiples
     /// of the block size.

@@ -68,7 +68,7 @@ impl DraftSender {
     }
 
     pub(crate) async fn send(&mut self, part: Bytes) -> Result<()> {
-        self.wait_until_in_flight(WINDOW - 1).await?;
+        self.limit_parts_in_flight(WINDOW - 1).await?;
         let part = Payload::new(self.sent_bytes, part);
         self.sent_bytes = self.sent_bytes.saturating_add(part.length());
         let (links, chain, handle, length) =
@@ -81,7 +81,7 @@ impl DraftSender {
     }
 
     pub(crate) async fn finish(mut self) -> Result<StoredDraft> {
-        self.wait_until_in_flight(0).await?;
+        self.limit_parts_in_flight(0).await?;
         // Guard draft_part_lost: a server that has answered every part may have lost one since, for example in a restart.
         match self.incomplete.first() {
             None => Ok(self.draft),
@@ -92,7 +92,7 @@ impl DraftSender {
     }
 
     /// Takes the answers that have come, and waits for more until at most `count` are missing.
-    async fn wait_until_in_flight(&mut self, count: usize) -> Result<()> {
+    async fn limit_parts_in_flight(&mut self, count: usize) -> Result<()> {
         loop {
             let answer = if self.in_flight.len() > count {
                 let next = self.in_flight.join_next();
@@ -102,16 +102,10 @@ impl DraftSender {
                 self.in_flight.try_join_next()
             };
             let Some(answer) = answer else { return Ok(()) };
-            let complete = answer.map_err(Error::internal)?.inspect_err(|error| self.avoid_failed(error))?;
+            let complete = answer
+                .map_err(Error::internal)?
+                .inspect_err(|error| self.core.avoid_after_failed_draft(self.chain.first(), error))?;
             self.incomplete.retain(|server| complete.iter().all(|it| it.server != *server));
-        }
-    }
-
-    fn avoid_failed(&self, error: &Error) {
-        if let Error::MemberFailed { server, .. } = error {
-            self.core.cache.avoid(*server, self.core.now());
-        } else if let (Error::Unavailable { .. }, Some(first)) = (error, self.chain.first()) {
-            self.core.cache.avoid(first.server, self.core.now());
         }
     }
 }

@@ -138,11 +138,6 @@ impl Core {
             // Send along a chain: the first server may reach servers that this client can't.
             self.send_draft(&links, first, others, handle, &payload).await
         };
-        if let Err(Error::MemberFailed { server, .. }) = stored {
-            // This server is unreachable from another server, or its disk has failed.
-            self.cache.avoid(server, self.now());
-            self.small_files.spare_drafts().drop_all();
-        }
         // Guard draft_published_early: the draft is published only after all servers have it on their disks.
         let (length, receipt) = (content.len() as u64, draft.receipt);
         stored.map(|()| StoredDraft { handle, servers: ids, length, receipt })
@@ -197,11 +192,19 @@ impl Core {
     ) -> Result<()> {
         let timeout = STORE_TIMEOUT.min(self.timeout() / 2);
         let stored = links.store_draft(server, others, handle, payload, timeout).await;
-        if matches!(stored, Err(Error::Unavailable { .. })) {
-            self.cache.avoid(server.server, self.now());
-            self.small_files.spare_drafts().drop_all();
-        }
-        stored
+        stored.inspect_err(|error| self.avoid_after_failed_draft(Some(server), error))
+    }
+
+    /// Keeps the next drafts away from the server that an error blames. `first` is the one that got the draft from this client.
+    pub(crate) fn avoid_after_failed_draft(&self, first: Option<&Peer>, error: &Error) {
+        let server = match (error, first) {
+            // This server is unreachable from another server, or its disk has failed.
+            (Error::MemberFailed { server, .. }, _) => *server,
+            (Error::Unavailable { .. }, Some(first)) => first.server,
+            _ => return,
+        };
+        self.cache.avoid(server, self.now());
+        self.small_files.spare_drafts().drop_all();
     }
 
     /// An unused draft for a file at this address: a spare one, or else a new one from a master.

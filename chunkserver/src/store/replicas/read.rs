@@ -113,7 +113,7 @@ pub(crate) fn is_in_memory(disk: &Disk, chunk: &Chunk, offset: u32, length: u32)
     file.descriptor().is_some_and(|file| is_probably_cached(file, start + from..start + to))
 }
 
-pub(crate) fn is_open_up_to(disk: &Disk, chunk: &Chunk, end: u32) -> bool {
+pub(crate) fn has_open_file_up_to(disk: &Disk, chunk: &Chunk, end: u32) -> bool {
     let state = chunk.state.try_lock().filter(|state| end <= state.length());
     let place = state.and_then(|state| disk.path_and_start(chunk, &state));
     place.is_some_and(|(path, _)| disk.open_files.try_find(&path).is_some())
