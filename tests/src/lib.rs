@@ -35,7 +35,7 @@ pub use master_states::{ALARM_LINE, check_no_alarm, compare_states};
 pub use mounted::Mounted;
 pub use needs::{Need, faketime_library};
 pub use ports::{PortReservation, free_address, free_ports};
-pub use process::End;
+pub use process::{End, KillOnDrop};
 #[allow(deprecated, reason = "it keeps its public path")]
 pub use release::unpack_old_clusters;
 pub use release::{OldProgram, Release, StoredClusters, unpack_old_data, workspace};

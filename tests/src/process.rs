@@ -26,6 +26,17 @@ pub struct End {
     pub from_outside: bool,
 }
 
+/// A process that ends with its test, also if that fails.
+#[derive(Debug)]
+pub struct KillOnDrop(pub Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
 /// A server: its command line, and its process while it runs.
 #[derive(Debug)]
 pub(crate) struct Process {

@@ -2,13 +2,13 @@
 
 mod writers;
 
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::ensure;
 use gfs_client::fs::{Bookmark, Changes, Gfs};
 use gfs_tests::{
-    Cluster, Mounted, Need, Role, Shape, TIMEOUT, eventually, output_within, require, workspace,
+    Cluster, KillOnDrop, Mounted, Need, Role, Shape, TIMEOUT, eventually, output_within, require, workspace,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -111,8 +111,10 @@ impl Sites {
         .unwrap()
     }
 
-    fn start_copying(&self) -> Child {
-        self.command(Step::Copy, |line| line.replace("15min", "1s")).stdout(Stdio::null()).spawn().unwrap()
+    /// A run can take more than four intervals, after which its copy would be overdue by default.
+    fn start_copying(&self) -> KillOnDrop {
+        let mut command = self.command(Step::Copy, |line| line.replace("15min", "1s --max-age 10min"));
+        KillOnDrop(command.stdout(Stdio::null()).spawn().unwrap())
     }
 
     async fn copy_names(&self) -> Vec<String> {
@@ -136,10 +138,10 @@ impl Sites {
     }
 }
 
-fn stop(mut child: Child) {
-    rustix::process::kill_process(rustix::process::Pid::from_child(&child), rustix::process::Signal::TERM)
+fn stop(mut child: KillOnDrop) {
+    rustix::process::kill_process(rustix::process::Pid::from_child(&child.0), rustix::process::Signal::TERM)
         .unwrap();
-    assert!(child.wait().unwrap().success());
+    assert!(child.0.wait().unwrap().success());
 }
 
 #[track_caller]
@@ -198,6 +200,9 @@ async fn drill_of_ten_planned_switches_loses_nothing() {
         let writers = drill.start_writers().await;
         let first = drill.sites.step(Step::LastRun);
         assert!(switch == 0 || first["bytes"].as_u64().unwrap() < 1_900_000, "{first}");
+        if switch == 0 {
+            assert_eq!(drill.sites.step(Step::Status)["max_age_seconds"], 4 * 15 * 60);
+        }
         let copying = drill.sites.start_copying();
         drill.sites.wait_for_new_copy().await;
         assert_eq!(drill.sites.step(Step::Status)["is_overdue"], false);
@@ -250,7 +255,7 @@ async fn drill_promotes_a_real_state_whichever_process_is_killed() {
     for (victim, server) in victims {
         let writers = drill.start_writers().await;
         let at_least = writers.steps_so_far();
-        let mut copying = drill.sites.start_copying();
+        let copying = drill.sites.start_copying();
         drill.sites.wait_for_new_copy().await;
         tokio::time::sleep(Duration::from_millis(random.random_range(0..1500))).await;
         match victim {
@@ -263,8 +268,7 @@ async fn drill_promotes_a_real_state_whichever_process_is_killed() {
             _ => {}
         }
         if matches!(victim, "run" | "primary") {
-            copying.kill().unwrap();
-            copying.wait().unwrap();
+            drop(copying);
         } else {
             stop(copying);
         }

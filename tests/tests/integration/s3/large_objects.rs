@@ -54,6 +54,10 @@ async fn put_takes_four_serial_calls_and_one_commit() {
     let calls_of_put = async || {
         // On a busy machine the gateway may take its client for a slow one.
         let answer = client.send(Request::new("PUT", "/work/large").body(&content)).await?.successful()?;
+        ensure!(
+            directories.iter().all(|directory| directory.exists()),
+            "a server has not written its log yet"
+        );
         let mut command = cluster.gfs(&["calls", "--json"])?;
         let calls = json_lines(&command.args(&directories).output()?);
         let publish = calls.iter().find(|call| call["call"] == "Drafts/Publish");

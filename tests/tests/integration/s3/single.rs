@@ -6,12 +6,11 @@ mod drives;
 mod image;
 mod instance;
 
-use std::process::Child;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use gfs_tests::s3::Request;
-use gfs_tests::{Hosts, Loopback, eventually};
+use gfs_tests::{Hosts, KillOnDrop, Loopback, eventually};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -239,15 +238,6 @@ async fn parallel_uploads_stay_within_the_memory_limit_and_give_it_back() {
     eventually("the memory has returned", STEP_TIMEOUT, has_returned).await.unwrap();
 }
 
-struct AddedServer(Child);
-
-impl Drop for AddedServer {
-    fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
-    }
-}
-
 /// The steps of docs/run/single.md.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_container_grows_into_a_cluster_that_survives_it() {
@@ -265,7 +255,7 @@ async fn one_container_grows_into_a_cluster_that_survives_it() {
         std::fs::write(&invitation, printed(&single.run(&["invite", role]))).unwrap();
         let mut server = instance::gfs(&[role, "--listen", &Loopback.address(role).unwrap()]);
         server.arg("--data").arg(single.beside(&format!("server-{number}"))).arg("--invited").arg(invitation);
-        added.push(AddedServer(server.stderr(std::process::Stdio::null()).spawn().unwrap()));
+        added.push(KillOnDrop(server.stderr(std::process::Stdio::null()).spawn().unwrap()));
     }
     let has_grown = async || {
         let status = &json_lines(&single.run(&["cluster", "status", "--json"]))[0];

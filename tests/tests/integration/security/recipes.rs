@@ -2,39 +2,22 @@
 
 mod programs;
 
-use std::io::Write;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output};
+use std::process::{Command, Output};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use gfs_client::fs::{Gfs, Invitation};
 use gfs_proto::Environment;
 use gfs_proto::access::{self, Applicant, Fingerprint, Gate};
 use gfs_proto::id::Uuid;
-use gfs_tests::{Cluster, Role, Shape, TIMEOUT, eventually, free_address, gfs_binary};
+use gfs_tests::{Cluster, KillOnDrop, Role, Shape, TIMEOUT, eventually, free_address, gfs_binary};
 
 use crate::security::authentication::{Person, assert_refused, closed, json_of, operate, start_with_input};
 use crate::{json_lines, printed};
 use programs::Programs;
 
 const MANUAL: &str = include_str!("../../../../docs/run/security.md");
-
-/// A process that is killed on drop.
-struct Running(Child);
-
-impl Running {
-    fn tell(&mut self, text: &str) -> Result<()> {
-        Ok(self.0.stdin.as_mut().context("no input")?.write_all(text.as_bytes())?)
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
-    }
-}
 
 /// The blocks of commands below a heading of the manual.
 fn blocks<const COUNT: usize>(heading: &str) -> [Vec<&'static str>; COUNT] {
@@ -85,9 +68,9 @@ impl Shell {
         lines.iter().map(|line| printed(&self.run(line, ""))).collect()
     }
 
-    fn start_server(&self, line: &str, input: &str) -> Running {
+    fn start_server(&self, line: &str, input: &str) -> KillOnDrop {
         let mut command = self.command(&format!("exec {}", line.trim_end_matches('&')));
-        Running(start_with_input(command.stderr(std::process::Stdio::inherit()), input))
+        KillOnDrop(start_with_input(command.stderr(std::process::Stdio::inherit()), input))
     }
 }
 

@@ -4,13 +4,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use gfs_client::fs::Gfs;
-use gfs_tests::{Hosts, Loopback, eventually, wait_until_coded};
+use gfs_tests::{Hosts, KillOnDrop, Loopback, eventually, wait_until_coded};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;
-
-use super::AddedServer;
 
 use super::instance::{Instance, Login, ROOT, STEP_TIMEOUT, children_of, gfs, signal};
 use crate::{complaint, json_lines, printed};
@@ -327,7 +325,7 @@ async fn grow_into_a_cluster(drives: usize) {
             std::fs::write(&invitation, printed(&single.run(&["invite", role]))).unwrap();
             let mut server = gfs(&[role, "--listen", &address]);
             server.arg("--data").arg(single.beside(&name)).arg("--invited").arg(invitation);
-            added.push(AddedServer(server.stderr(std::process::Stdio::null()).spawn().unwrap()));
+            added.push(KillOnDrop(server.stderr(std::process::Stdio::null()).spawn().unwrap()));
             masters.extend((role == "master").then_some(address));
         }
     }

@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use gfs_tests::s3::{Authentication, Client, Request};
-use gfs_tests::{Cluster, Mounted, Need, Prerequisite, TIMEOUT, eventually, free_address};
+use gfs_tests::{Cluster, KillOnDrop, Mounted, Need, Prerequisite, TIMEOUT, eventually, free_address};
 
-use super::Running;
 use crate::security::authentication::{json_of, operate};
 
 /// Leaves the processors to the servers.
@@ -138,7 +137,7 @@ async fn gateway(cluster: &Cluster, token: &Path) -> Round {
     let key = serde_json::from_value(key).unwrap();
     let address = free_address().unwrap();
     let mut command = cluster.gfs(&["gateway", "--s3", &address]).unwrap();
-    let gateway = Running(command.env("GFS_TOKEN_FILE", token).stdout(Stdio::null()).spawn().unwrap());
+    let gateway = KillOnDrop(command.env("GFS_TOKEN_FILE", token).stdout(Stdio::null()).spawn().unwrap());
     let listens = async || Ok(std::net::TcpStream::connect(&address)?);
     eventually("the gateway listens", TIMEOUT, listens).await.unwrap();
     let client = Client::new(&address, Authentication::Header(key));
@@ -176,10 +175,10 @@ impl Prerequisite for PythonSdk {
 fn python(cluster: &Cluster, token: &Path) -> Round {
     let mut command = PythonSdk::command();
     command.args(["-c", PYTHON]).env("GFS_MASTERS", cluster.masters().join(",")).env("GFS_TOKEN_FILE", token);
-    let mut program = Running(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+    let mut program = KillOnDrop(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
     let mut answers = BufReader::new(program.0.stdout.take().unwrap());
     Box::new(move |text| {
-        program.tell(text)?;
+        program.0.stdin.as_mut().unwrap().write_all(text.as_bytes())?;
         let mut read = String::new();
         answers.read_line(&mut read)?;
         Ok(read)
