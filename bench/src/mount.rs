@@ -6,18 +6,22 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use gfs_tests::{Cluster, Mounted, Need, Prerequisite};
 use rustix::fs::{Advice, fadvise};
 use tokio::task::block_in_place;
 
-use crate::small_files::write_tree;
+use crate::small_files::write_tree_with;
 use crate::table::{Round, Table};
 use crate::{Bench, baselines, empty_fuse, run_command, stream};
 
 const PIECE_BYTES: usize = 1 << 20;
+/// As in source code.
+const FILES_PER_DIRECTORY: u64 = 10;
+/// Mounts of gfs and of MooseFS cache names and attributes for a second.
+const CACHES_EXPIRE: Duration = Duration::from_millis(1100);
 
 /// How fast one large file is written and read, in GB/s.
 struct StreamSpeeds {
@@ -34,7 +38,8 @@ struct Tree {
 
 impl Tree {
     fn new(files: u64) -> Result<Self> {
-        let (directory, archive) = (write_tree(files)?, tempfile::NamedTempFile::new()?);
+        let (directory, archive) =
+            (write_tree_with(files, FILES_PER_DIRECTORY)?, tempfile::NamedTempFile::new()?);
         run_command(Command::new("tar").arg("-cf").arg(archive.path()).arg(".").current_dir(&directory))?;
         Ok(Self { directory, archive, files })
     }
@@ -167,17 +172,22 @@ fn measure_stream(directory: &Path, bytes: u64) -> Result<StreamSpeeds> {
 /// The copied files stay: the disk's filesystem makes new files slowly after many were deleted, and others are measured
 /// on the same disk.
 fn measure_tree(directory: &Path, tree: &Tree) -> Result<TreeSpeeds> {
-    let copied = directory.join("tree");
+    // The repository is local, so that `git status` measures the walk of the tree.
+    let (copied, repository) = (directory.join("tree"), tempfile::tempdir()?);
     let git = |arguments: &[&str]| {
         let mut command = Command::new("git");
         command.arg("-C").arg(&copied).args(["-c", "user.name=a", "-c", "user.email=a@b"]).args(arguments);
-        files_per_second(tree, &mut command)
+        files_per_second(tree, command.env("GIT_DIR", repository.path()).env("GIT_WORK_TREE", &copied))
     };
     let copy = copy(tree, &copied)?;
+    std::thread::sleep(CACHES_EXPIRE);
     let list = files_per_second(tree, Command::new("ls").arg("-lR").arg(&copied))?;
     git(&["init", "-q", "--template="])?;
     git(&["add", "."])?;
     git(&["commit", "-qm", "all"])?;
+    // This run also refreshes the index, if files have changed in the second in which it was written.
+    git(&["status"])?;
+    std::thread::sleep(CACHES_EXPIRE);
     let status = git(&["status"])?;
     Ok(TreeSpeeds { untar: untar(tree, &directory.join("unpacked"))?, copy, list, status })
 }

@@ -43,9 +43,13 @@ pub(crate) async fn run_beside(
 
 /// Makes a directory with this many small files below it.
 pub(crate) fn write_tree(files: u64) -> Result<TempDir> {
+    write_tree_with(files, FILES_PER_DIRECTORY)
+}
+
+pub(crate) fn write_tree_with(files: u64, files_per_directory: u64) -> Result<TempDir> {
     let tree = tempfile::tempdir()?;
     for file in 0..files {
-        let directory = tree.path().join((file / FILES_PER_DIRECTORY).to_string());
+        let directory = tree.path().join((file / files_per_directory).to_string());
         std::fs::create_dir_all(&directory)?;
         write_noise(&directory.join(file.to_string()), FILE_BYTES, file)?;
     }
