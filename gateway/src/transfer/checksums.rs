@@ -4,9 +4,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use crc_fast::CrcAlgorithm;
+use fast_md5::Md5;
 use hyper::HeaderMap;
 use s3s::checksum::ChecksumHasher;
-use s3s::crypto::{Checksum as _, Crc32, Crc32c, Crc64Nvme, Md5, Sha1, Sha256};
+use s3s::crypto::{Checksum as _, Crc32, Crc32c, Crc64Nvme, Sha1, Sha256};
 use s3s::{S3Result, TrailingHeaders, dto, s3_error};
 use serde::{Deserialize, Serialize};
 
@@ -282,6 +283,22 @@ mod tests {
         let mut hasher = BodyHasher::for_request(&headers.collect(), None, None)?;
         hasher.update(&Bytes::from_static(TEXT));
         hasher.finish_and_verify()
+    }
+
+    #[test]
+    fn md5_equals_that_of_another_library_for_each_length_and_split() {
+        let content: Bytes = (0..=u8::MAX).map(|byte| byte.wrapping_mul(151)).collect();
+        for length in 0..=content.len() {
+            let mut other = s3s::crypto::Md5::new();
+            other.update(&content[..length]);
+            let expected = other.finalize();
+            for split in 0..=length {
+                let mut hasher = BodyHasher::new(None);
+                hasher.update(&content.slice(..split));
+                hasher.update(&content.slice(split..length));
+                assert_eq!(hasher.finish_and_verify().unwrap().md5, expected, "{split} of {length}");
+            }
+        }
     }
 
     #[test]
