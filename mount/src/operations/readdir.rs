@@ -202,7 +202,7 @@ impl Tree {
     async fn list_by_cached_path(&self, id: EntryId, asked: Instant) -> Option<FirstPage> {
         let (start, path) = self.kernel_names.cached_path(id, asked)?;
         // A listing would wait for the volume, or lack the new files.
-        if self.holds_silent_volume(id) || self.delegations.delegated_since(id).is_some() {
+        if self.holds_silent_volume(id) || !self.files.shared.unannounced.files_in(Some(id)).is_empty() {
             return None;
         }
         let list = self.fs.list((start, path.as_str())).page_size(FIRST_ENTRIES.into());

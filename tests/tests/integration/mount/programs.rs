@@ -333,6 +333,27 @@ async fn file_that_is_created_for_reading_keeps_its_times() {
     mount.stop().unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn listing_of_a_delegated_directory_has_the_files_that_are_still_open() {
+    require!(Need::Fuse);
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let mount = Mounted::new(&cluster, "one", &[]).unwrap();
+    let directory = mount.point().join("d");
+    fs::create_dir(&directory).unwrap();
+    make_many(&directory, "closed");
+    let mut open = Vec::new();
+    for number in 0..20 {
+        // The mount fetches the first entries when the directory is opened, which is before the file's creation or after it.
+        let early = (number % 2 == 0).then(|| fs::read_dir(&directory).unwrap());
+        let name = format!("open-{number}");
+        open.push(File::create_new(directory.join(&name)).unwrap());
+        let mut listing = early.unwrap_or_else(|| fs::read_dir(&directory).unwrap());
+        assert!(listing.any(|entry| entry.unwrap().file_name() == *name), "{name}");
+    }
+    drop(open);
+    mount.stop().unwrap();
+}
+
 /// A mount that makes many files in a directory answers before the masters know them. Other hosts must not notice this.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_name_can_be_made_by_one_host_only() {

@@ -25,9 +25,8 @@ async fn timing_programs_that_walk_or_make_a_tree_take_few_round_trips() {
             .map(|row| row["cluster_calls"].as_f64().unwrap())
             .sum::<f64>()
     };
-    let calls_for_each = async |script: &str| {
-        // Caches and delegations end meanwhile.
-        tokio::time::sleep(Duration::from_secs(11)).await;
+    let calls_after = async |pause: Duration, script: &str| {
+        tokio::time::sleep(pause).await;
         let (before, mut shell) = (calls(), Command::new("sh"));
         shell
             .args(["-euc", script])
@@ -36,6 +35,8 @@ async fn timing_programs_that_walk_or_make_a_tree_take_few_round_trips() {
         printed(&shell.env("GIT_WORK_TREE", ".").output().unwrap());
         (calls() - before) / f64::from(DIRECTORIES + 1)
     };
+    // Caches and delegations end in the pause.
+    let calls_for_each = async |script: &str| calls_after(Duration::from_secs(11), script).await;
     calls_for_each(&format!(
         "for d in $(seq {DIRECTORIES}); do mkdir $d; for f in $(seq 10); do seq $f >$d/$f; done; done"
     ))
@@ -50,4 +51,6 @@ async fn timing_programs_that_walk_or_make_a_tree_take_few_round_trips() {
     let untar = trips_per_file(calls_for_each("tar xf ../tree.tar").await);
     let copy = trips_per_file(calls_for_each("cp -r ../local copy").await);
     assert!(untar <= 2.5 && copy <= 2.2, "untar: {untar}, cp -r: {copy}");
+    let listing = calls_after(Duration::ZERO, "ls -lR copy").await;
+    assert!(listing <= 1.1, "ls -lR of directories that are still delegated: {listing}");
 }
