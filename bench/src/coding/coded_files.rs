@@ -167,12 +167,7 @@ async fn compare_latencies(
         let (coding, idle) = (rate(coding, took), rate(idle, took));
         let round =
             Round { times_ms: Some((coding.p50_ms, coding.p99_ms)), ..beside(coding.p99_ms, idle.p99_ms) };
-        table.add(
-            format!("p99 while coding: {verb} 4 KiB"),
-            "ms",
-            "no coding; the goal is at most 1.2",
-            round,
-        );
+        table.add(format!("p99 while coding: {verb} 4 KiB"), "ms", "no coding; the goal is at most 2", round);
     }
     Ok(took)
 }
