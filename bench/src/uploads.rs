@@ -21,6 +21,8 @@ pub(crate) const OBJECT_PIECES: usize = 16;
 pub(crate) const OBJECT_BYTES: u64 = (OBJECT_PIECES * PIECE_BYTES) as u64;
 /// The objects of one turn.
 const OBJECTS: u64 = 8;
+/// A turn reads them this often. Reading them once takes too short a time to be compared.
+const GET_PASSES: u64 = 8;
 const BOTO3_UPLOADS: u32 = 2;
 const TURNS_PER_ROUND: usize = 2;
 /// Prints the GB/s of some uploads of 64 MiB.
@@ -91,9 +93,11 @@ impl Work {
             return upload_with_boto3(endpoint, BOTO3_UPLOADS);
         };
         let piece = &baselines::noise(PIECE_BYTES);
+        let requests = if matches!(self, Self::Get(_)) { GET_PASSES * OBJECTS } else { OBJECTS };
         let client = async |first| {
             let mut connection = endpoint.connect().await?;
-            for name in (first..OBJECTS).step_by(usize::try_from(clients)?).map(|it| it.to_string()) {
+            for request in (first..requests).step_by(usize::try_from(clients)?) {
+                let name = (request % OBJECTS).to_string();
                 match self {
                     Self::Put(_) => connection.put(&name, piece, OBJECT_PIECES).await?,
                     Self::Get(_) | Self::Boto3 => connection.get(&name, OBJECT_BYTES).await?,
@@ -103,7 +107,7 @@ impl Work {
         };
         let started = Instant::now();
         futures::future::try_join_all((0..clients).map(client)).await?;
-        Ok(baselines::gigabytes(OBJECTS * OBJECT_BYTES, started.elapsed()))
+        Ok(baselines::gigabytes(requests * OBJECT_BYTES, started.elapsed()))
     }
 }
 
