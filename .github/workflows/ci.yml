@@ -15,67 +15,55 @@ concurrency:
   group: ${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
-env:
-  # The only place that pins the toolchain: a new clippy must not break CI, and users build with the one they have.
-  RUSTUP_TOOLCHAIN: 1.100.1
-  CARGO_TARGET_DIR: ${{ github.workspace }}/target
-
 jobs:
   check:
-    runs-on: ubuntu-24.04
-    # Without the cache, it also builds four earlier releases.
-    timeout-minutes: 150
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          # The upgrade tests build earlier releases from the history.
-          fetch-depth: 0
-      - uses: ./.github/actions/prepare
-      # As root: tests give servers networks and disks of their own.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
-      - if: failure()
-        uses: actions/upload-artifact@v4
-        with:
-          name: test-results
-          path: target/test-results
+    uses: ./.github/workflows/job.yml
+    with:
+      name: check
+      command: .ci/run && .ci/setup java && make hadoop
+      cache: check
 
-  long:
+  arm:
+    uses: ./.github/workflows/job.yml
+    with:
+      name: arm
+      command: make releases test
+      cache: check
+      runner: ubuntu-24.04-arm
+
+  rows:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 360
+    outputs:
+      names: ${{ steps.rows.outputs.names }}
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      # The job `check` covers the first three. The others need an idle machine, or more than six hours.
+      - id: rows
+        run: >
+          grep -o '^[a-z0-9-]*' tests/runner/release-checks.txt |
+          grep -vxE 'builds|verify|tests|acceptance|timing|bench-long' |
+          jq -Rnr '"names=\([inputs])"' >>"$GITHUB_OUTPUT"
+
+  long:
+    needs: rows
     strategy:
       fail-fast: false
       matrix:
-        # Rows of tests/runner/release-checks.txt. The job above covers `verify` and `tests`. The others need Debian,
-        # Chromium, an idle machine or clones of other projects.
-        check:
-          - audit
-          - demo
-          - secured
-          - random
-          - sim
-          - sim-faults
-          - model
-          - fuzz
-          - hadoop
-          - jepsen
-          - features
-          - disk-errors
-          - coding
-          - faults
-          - bugs
-          - releases
-          - install
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0
-      - uses: ./.github/actions/prepare
-      - name: Choose seeds that no earlier run has simulated
-        run: echo "SEEDS=$((GITHUB_RUN_NUMBER * 40))..$((GITHUB_RUN_NUMBER * 40 + 40))" >>"$GITHUB_ENV"
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make release-check CHECKS=${{ matrix.check }}
-      - if: failure()
-        uses: actions/upload-artifact@v4
-        with:
-          name: ${{ matrix.check }}
-          path: target/release-check
+        row: ${{ fromJSON(needs.rows.outputs.names) }}
+    uses: ./.github/workflows/job.yml
+    with:
+      name: ${{ matrix.row }}
+      command: |
+        .ci/setup release
+        export S3_TESTS=/tmp/s3-tests XFSTESTS=/tmp/xfstests
+        case ${{ matrix.row }} in
+        s3-ceph) git clone --quiet https://github.com/ceph/s3-tests "$S3_TESTS" ;;
+        posix*) git clone --quiet https://git.kernel.org/pub/scm/fs/xfs/xfstests-dev.git "$XFSTESTS" ;;
+        esac
+        make release-check CHECKS=${{ matrix.row }}
+      # These four compile what no other row does.
+      cache: ${{ contains(fromJSON('["releases", "fuzz", "package", "install"]'), matrix.row) && matrix.row || 'long' }}
+      saves-cache: ${{ contains(fromJSON('["releases", "fuzz", "package", "install", "posix"]'), matrix.row) }}
