@@ -15,11 +15,17 @@ export PATH := $(PATH):$(abspath $(TARGET))/tools/bin
 ifeq ($(shell test "$$(nproc)" -ge 8 && echo many),many)
 export CARGO_PROFILE_RELEASE_CODEGEN_UNITS ?= 16
 endif
+# Long checks have a short form, for QUICK=1: $(call size,FULL,SHORT) is one of two values. In that form, $(call sample,N) lets a
+# command run one in N of its cases, which SEED chooses, and a line that begins with $(FULL_ONLY) is left out.
+size = $(if $(filter 1,$(QUICK)),$(2),$(1))
+sample = $(call size,,SAMPLE=$(1))
+FULL_ONLY = $(call size,,@: )
+SEEDED = $(addprefix --seed=,$(SEED))
 
-.PHONY: help help-all setup setup-tests build build-kube python demo install optimised package check-package check-install docs
+.PHONY: help help-all setup setup-tests build build-kube python demo install optimised package dist check-dist check-package check-install docs
 .PHONY: test test-all test-secured test-in-volume test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
 .PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance disk-errors faults bugs mutants bench bench-long
-.PHONY: hadoop test-hadoop bench-hadoop bench-page bench-render
+.PHONY: release-builds test-timing hadoop test-hadoop bench-hadoop bench-page bench-render
 .PHONY: across-features erasure-coding model fuzz fuzz-corpus sim sim-faults doors page proof
 
 define HELP
@@ -45,6 +51,7 @@ Build and try
   make install          the program, its man pages and completions, to PREFIX (/usr/local)
   make optimised        a faster program, target/optimised/gfs; needs llvm-profdata (an hour on 2 cores)
   make package          a .deb and a .tar.gz of it in target/package; with OPTIMISE=no, of the program of make build
+  make dist             all files of a release, for glibc 2.28, in target/dist; needs micromamba, Python and a JDK
   make docs             the manual as a searchable site, in target/site
 
 Check a change
@@ -58,11 +65,13 @@ Check a change
 
 Check a release
   make release-check    the long checks on one commit, with a table at the end; resumes (CHECKS="NAME.." for some)
+                        QUICK=1 gives it, or any of the targets below, a short form; SEED=N repeats a run
   make audit            security advisories of the dependencies; needs the network
   make test-secured     the integration tests on secured clusters
   make test-in-volume   the Python tests inside a metadata volume
   make test-random      the masters' random tests with a fresh seed (SEED=N repeats one)
-  make test-releases    builds every earlier release, and upgrades from it
+  make test-releases    builds every earlier release, and upgrades from it (RELEASES=COMMIT for one)
+  make test-timing      the tests of time limits; needs an idle machine
   make test-s3-clients  real S3 clients; needs Python, iproute2 and micromamba (CLIENTS=NAME for one; OPEN=1: unsecured)
   make test-s3-ceph     Ceph's S3 tests; S3_TESTS=DIRECTORY names a clone of them
   make test-hadoop      the connector with Spark and Iceberg, and against HDFS; needs JDK 17, Python and micromamba
@@ -81,11 +90,12 @@ Check a release
   make fuzz             the decoders under libFuzzer (GFS_FUZZ_SECONDS each, 20 if not set; needs cargo-fuzz)
   make sim              simulates a whole cluster per seed (SEEDS=0..40 TIME=20s); make sim-faults: with fail points
   make model            explores the chunk protocol exhaustively: half an hour and 6 GiB
-  make bench            the benchmarks, each next to the limit of the machine without gfs, and the timing claims
+  make bench            the benchmarks, each next to the limit of the machine without gfs
   make bench-page       measures and writes docs/benchmarks.md; needs root. make bench-render only writes it
   make bench-long       the other measurements of the manual: all rivals, ten million files, repair; needs root
   make bench-hadoop     streams, small files, word count and sort, side by side with HDFS
   make check-package    installs and uses the .deb on a temporary copy of this system; needs root
+  make check-dist       that with the .deb of make dist; uses its tarball and wheel in a minimal Debian; needs root
   make check-install    installs this commit with cargo install --git, and runs the README's tour
 endef
 
@@ -149,6 +159,13 @@ package:
 check-package: package
 	deploy/check target/package/*.deb
 
+# The short form packs the program of `make build`.
+dist:
+	deploy/dist OPTIMISE=$(call size,$(OPTIMISE),no)
+
+check-dist: dist
+	deploy/check-dist "$(TARGET)/dist"
+
 check-install: setup
 	deploy/check-install
 
@@ -162,21 +179,25 @@ test: setup-tests
 
 TESTS ?= all
 test-all: setup-tests
-	@tests/run $(TESTS)
+	@$(call sample,5) tests/run $(TESTS)
 
 test-secured: setup-tests
-	@GFS_SECURED=1 tests/run integration
+	@$(call sample,12) GFS_SECURED=1 tests/run integration
 
 test-in-volume: setup-tests
-	@GFS_IN_VOLUME=1 python/run test
+	@$(call sample,4) GFS_IN_VOLUME=1 python/run test
 
 # `make test` repeats the same cases.
 test-random: setup
-	PROPTEST_RNG_SEED=$(or $(SEED),$(shell date +%s)) PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-state tests::
+	PROPTEST_RNG_SEED=$(or $(SEED),$(shell date +%s)) PROPTEST_CASES=$(call size,5000,100) $(UNIT_TESTS) --package gfs-state tests::
 
+OTHER_RELEASES = $(or $(RELEASES),$(shell SEED=$(SEED) $(call sample,1000) tests/runner/sample $$(tests/releases/build --others)))
 test-releases: setup-tests
-	@tests/releases/build --all
-	@tests/run ignored from_all_other_releases
+	@tests/releases/build $(OTHER_RELEASES)
+	@RELEASES="$(OTHER_RELEASES)" tests/run ignored from_all_other_releases
+
+test-timing: setup-tests
+	@$(call sample,3) tests/run ignored ::timing_
 
 # Writes tests/releases/new.log, which later releases must apply with the same results.
 record-logs: setup
@@ -185,6 +206,21 @@ record-logs: setup
 release-check:
 	@tests/release-check $(CHECKS)
 
+# Compiles what the rows of the release check need, so that their times are those of the checks.
+release-builds: setup-tests
+	@.ci/setup release
+	$(MAKE) releases faulty-programs build-kube hadoop dist verify
+	@tests/releases/build $(OTHER_RELEASES)
+	@tests/run build
+	$(BUILD) --config .ci/demo.toml --bin demo
+	$(BUILD) --bins --example page_fixtures
+	$(UNIT_TESTS) --no-run --package gfs-state --package gfs-cli --package gfs-gateway --package gfs-mount
+	$(UNIT_TESTS) --no-run --package gfs-transport --features faults
+	$(BUILD) --bin gfs-sim --features gfs-sim/faults
+	$(CARGO) test --locked --release --no-run --package gfs-sim --features faults
+	$(RUN) gfs-fuzz -- build
+	deploy/check-install
+
 # RELEASES=COMMIT builds another one.
 releases: setup
 	@tests/releases/build $(RELEASES)
@@ -192,38 +228,43 @@ releases: setup
 # The programs come from PyPI, crates.io and conda-forge, and are kept in target/s3_clients. Building those in Rust takes minutes, once.
 CLIENTS ?= $(DOORS)
 test-s3-clients: setup-tests build
-	@GFS_BIN="$(abspath $(TARGET))/release/gfs" tests/s3_clients/run $(CLIENTS)
+	@$(call sample,4) GFS_BIN="$(abspath $(TARGET))/release/gfs" tests/s3_clients/run $(CLIENTS)
 
 test-s3-ceph: setup-tests build
 	@GFS_BIN="$(abspath $(TARGET))/release/gfs" tests/s3_clients/ceph
 
 # Spark, Iceberg and HDFS come from PyPI and conda-forge, and are kept in target/hadoop.
 test-hadoop: build hadoop
-	@GFS_BIN="$(abspath $(TARGET))/release/gfs" hadoop/run test
+	@$(call sample,10) GFS_BIN="$(abspath $(TARGET))/release/gfs" hadoop/run test
 
 bench-hadoop: build hadoop
-	@GFS_BIN="$(abspath $(TARGET))/release/gfs" hadoop/run bench
+	@GFS_BIN="$(abspath $(TARGET))/release/gfs" hadoop/run bench \
+		$(call size,,--rounds 1 --stream-mib 32 --small-files 20 --listed-files 100 --job-mib 32)
 
 # tests/web_ui/run describes the parts. The screenshots go to target/page.
+UI_PARTS = fixtures unsecured secured logins single access proxy coding memory
 test-ui: setup
 	$(BUILD) --bin gfs --example page_fixtures
-	@GFS_BIN="$(abspath $(TARGET))/release/gfs" tests/web_ui/run $(PARTS)
+	@GFS_BIN="$(abspath $(TARGET))/release/gfs" tests/web_ui/run $(or $(PARTS),$(call size,,$$($(call sample,3) tests/runner/sample $(UI_PARTS))))
 
 # Kubernetes comes from conda-forge and Debian, and is kept in target/kubernetes. tests/kubernetes/run can also leave a cluster running.
 # The upgrade test begins with the last release that has a lower cluster version, or with the program in GFS_OLD_BIN.
 LAST_RELEASE = $(shell tests/releases/build --previous-cluster-version)
 kubernetes: build build-kube
 	@$(if $(GFS_OLD_BIN),,tests/releases/build $(LAST_RELEASE))
-	@GFS_OLD_BIN=$(or $(GFS_OLD_BIN),$(TARGET)/releases/$(LAST_RELEASE)/gfs) tests/kubernetes/run all $(ONLY) $(PROOFS)
+	@$(call sample,16) $(call size,,NODES=3) GFS_OLD_BIN=$(or $(GFS_OLD_BIN),$(TARGET)/releases/$(LAST_RELEASE)/gfs) \
+		tests/kubernetes/run all $(ONLY) $(PROOFS)
 
 # The programs come from crates.io, and are kept in target/judges.
 posix: setup-tests build
-	@GFS_BIN="$(abspath $(TARGET))/release/gfs" tests/posix/run
+	@$(call sample,2) $(call size,,STEPS=3000 SECONDS_OF_TWO_MOUNTS=40 FIO_SIZE=32M BUILT_CRATE=gfs-types) \
+		GFS_BIN="$(abspath $(TARGET))/release/gfs" tests/posix/run
 
 # $(call lint,PROGRAM,ARGUMENTS) runs a program that .ci/setup may have been unable to install.
 lint = if command -v $(1) >/dev/null; then $(1) $(2); else tests/prerequisites/skip $(1) "needs the program $(1)"; fi
 SCRIPTS = .ci/run .ci/rustc .ci/setup tests/run tests/release-check tests/runner/find-tests tests/runner/one-test tests/runner/results.sh
 SCRIPTS += tests/prerequisites/skip tests/releases/build tests/s3_clients/ceph deploy/check-install deploy/run-tour docs/site/build
+SCRIPTS += tests/runner/sample deploy/portable deploy/dist deploy/check deploy/check-dist
 SCRIPTS += tests/releases/store-clusters hadoop/build hadoop/install hadoop/run
 # What `cargo clippy -- -D warnings` sets. With it, `cargo doc` reuses clippy's results instead of checking our crates again.
 AS_CLIPPY = RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver"
@@ -244,7 +285,8 @@ verify:
 # Not part of `make verify`: its result changes without a commit.
 audit:
 	@.ci/setup lints
-	@$(call lint,cargo-deny,check advisories)
+	@if cargo-deny fetch db; then cargo-deny check advisories; \
+	else tests/prerequisites/skip audit "needs cargo-deny and the internet, for the database of advisories"; fi
 
 fix: setup
 	$(CARGO) clippy --locked --release --workspace --all-targets --fix --allow-dirty --allow-staged
@@ -267,16 +309,17 @@ MIXES := $(MIXES),overload+last-lost,log-damage+table-damage,access+kill+leader
 MIXES := $(MIXES),kill+pause+leader+leader-pause+master+restart+cut+cut-leader+halves+bridge+deaf+mute+flap+loss
 LONE_WORKLOADS = append,files,interfaces,mounted-ends
 LONE_FAULTS = log-damage,table-damage,master-log-damage,sync-slow,mount-pause,mount-hold
-MATRIX = $(RUN) gfs-jepsen -- matrix --time 7s --jobs $(or $(JOBS),5)
+MATRIX = $(RUN) gfs-jepsen -- matrix --time 7s --jobs $(or $(JOBS),5) $(SEEDED)
 jepsen: setup-tests build
-	$(MATRIX) --nemesis $(MIXES) $(addprefix --workload=,$(WORKLOADS))
-	$(MATRIX) --nemesis $(LONE_FAULTS) --workload=$(or $(WORKLOADS),$(LONE_WORKLOADS))
+	$(MATRIX) --nemesis $(MIXES) $(addprefix --workload=,$(WORKLOADS)) $(call size,,--sample 19)
+	$(MATRIX) --nemesis $(LONE_FAULTS) --workload=$(or $(WORKLOADS),$(LONE_WORKLOADS)) $(call size,,--sample 7)
 	$(if $(WORKLOADS),,$(MAKE) jepsen-volumes)
 
 # Clusters with two volumes. An unsecured and a secured one run side by side, because runs mostly wait. WORKLOADS=append,interfaces runs others.
 VOLUME_MIXES = kill+leader+leader-pause+master,restart+rolling+startup+access
 VOLUME_MIXES := $(VOLUME_MIXES),cut-groups+cut-leader+cut-heartbeats+cut-clients+halves
 VOLUME_MATRIX = $(TARGET)/release/gfs-jepsen matrix --volumes 2 --time 12s --workload=$(or $(WORKLOADS),$(VOLUME_WORKLOADS))
+VOLUME_MATRIX += $(SEEDED) $(call size,,--sample 6)
 VOLUME_WORKLOADS = mixed,volumes
 jepsen-volumes: setup-tests build
 	$(BUILD) --bin gfs-jepsen
@@ -284,7 +327,9 @@ jepsen-volumes: setup-tests build
 		$(VOLUME_MATRIX) --nemesis $(subst +access,,$(VOLUME_MIXES)); unsecured=$$?; wait $$secured && exit $$unsecured
 
 JEPSEN = $(RUN) gfs-jepsen --
-APPENDS = $(JEPSEN) run --workload append --clients 16 --operations 10000
+APPENDS = $(JEPSEN) run --workload append --clients 16 --operations $(call size,10000,1000) $(SEEDED)
+ROT = $(JEPSEN) rot --corruptions $(call size,1000,50) $(SEEDED)
+LOCKS = $(JEPSEN) run --workload locks $(SEEDED) --nemesis
 # Each record is on every replica once, at its offset. No client waits longer than promised after the loss of any server, and
 # reads and writes don't wait for a new leader (P10). The GiB that a lost chunkserver held is replicated elsewhere within a minute.
 # Damaged replicas are repaired and never served. Any commands keep the invariants of the masters' state; `make test` tries a
@@ -293,64 +338,66 @@ APPENDS = $(JEPSEN) run --workload append --clients 16 --operations 10000
 acceptance: setup-tests build
 	$(APPENDS) --nemesis kill,pause,cut
 	$(APPENDS) --nemesis leader,cut-leader,leader-pause
-	$(JEPSEN) measure leader --rounds 100 --p99 300ms --within 500ms --data-p99 100ms
-	$(JEPSEN) measure leader --by vanish --rounds 20 --within 1s --data-p99 200ms
-	$(JEPSEN) measure leader --by cut --rounds 20 --within 2s --data-p99 200ms
-	$(JEPSEN) measure primary --rounds 50 --within 500ms
-	$(JEPSEN) measure primary --by cut --rounds 20 --within 5s
-	$(JEPSEN) measure chunkserver --rounds 3 --within 60s
-	$(JEPSEN) power
-	$(JEPSEN) restore
+	$(JEPSEN) measure leader $(call size,--rounds 100 --p99 300ms,--rounds 5) --within 500ms --data-p99 100ms
+	$(JEPSEN) measure leader --by vanish --rounds $(call size,20,2) --within 1s --data-p99 200ms
+	$(JEPSEN) measure leader --by cut --rounds $(call size,20,2) --within 2s --data-p99 200ms
+	$(JEPSEN) measure primary --rounds $(call size,50,5) --within 500ms
+	$(JEPSEN) measure primary --by cut --rounds $(call size,20,2) --within 5s
+	$(JEPSEN) measure chunkserver $(call size,--rounds 3,--rounds 1 --holds 128) --within 60s
+	$(JEPSEN) power $(SEEDED) $(call size,,--rounds 4)
+	$(JEPSEN) restore $(SEEDED) $(call size,,--rounds 1)
 	$(JEPSEN) lost-masters
-	$(JEPSEN) rot --corruptions 1000
-	$(JEPSEN) rot --corruptions 1000 --all-replicas
-	$(JEPSEN) run --workload locks --nemesis leader --time 60s
-	$(JEPSEN) run --workload locks --nemesis holder-cut-10s --time 90s
-	$(JEPSEN) run --workload locks --nemesis holder-cut-60s --time 270s
-	$(JEPSEN) run --workload locks --nemesis holder-freeze-60s --time 135s
-	PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-state tests::
-	@tests/run ignored large_clusters_of_earlier_releases dead_for_ten_minutes snapshot_of_a_million_files
+	$(ROT)
+	$(ROT) --all-replicas
+	$(LOCKS) leader --time $(call size,60s,15s)
+	$(FULL_ONLY)$(LOCKS) holder-cut-10s --time 90s
+	$(FULL_ONLY)$(LOCKS) holder-cut-60s --time 270s
+	$(FULL_ONLY)$(LOCKS) holder-freeze-60s --time 135s
+	$(FULL_ONLY)PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-state tests::
+	$(FULL_ONLY)tests/run ignored large_clusters_of_earlier_releases dead_for_ten_minutes snapshot_of_a_million_files
 
 across-features: setup-tests
-	@SEED=$(SEED) CODE=$(CODE) OPEN=$(OPEN) tests/run ignored long_run_across_features
+	@$(call size,,RUNS=1) SEED=$(SEED) CODE=$(CODE) OPEN=$(OPEN) tests/run ignored long_run_across_features
 
 # Each kind of file operation with each error, on all servers at once, while they run and while they start.
+DISK_ERRORS = $(JEPSEN) disk-errors $(SEEDED) $(call size,,--rounds 4)
 disk-errors: setup-tests build
-	$(JEPSEN) disk-errors --replicas 1
-	$(JEPSEN) disk-errors --replicas 3
+	$(DISK_ERRORS) --replicas 1
+	$(DISK_ERRORS) --replicas 3
 
-# The fault `last-lost` has too few chunkservers for a code.
+# The fault `last-lost` has too few chunkservers for a code. The short form has either secured or unsecured clusters.
 CODED = --code 2+2
-CODED_MATRIX = $(JEPSEN) matrix $(CODED) --time 16s --workload mixed,cells,retry
+CODED_MATRIX = $(JEPSEN) matrix $(CODED) --time 16s --workload mixed,cells,retry $(SEEDED) $(call size,,--jobs 3)
 erasure-coding: setup-tests build
-	$(MAKE) sim TIME=40s OPTIONS="$(CODED)"
-	for secured in 0 1; do export GFS_SECURED=$$secured; \
-		$(CODED_MATRIX) --nemesis $(subst +last-lost,,$(MIXES)) && \
-		$(CODED_MATRIX) --nemesis $(VOLUME_MIXES) --volumes 2 && \
-		$(JEPSEN) disk-errors $(CODED) && \
-		$(JEPSEN) rot $(CODED) && \
-		$(JEPSEN) rot $(CODED) --all-replicas && \
-		$(JEPSEN) restore $(CODED) || exit; done
-	$(MAKE) across-features CODE=2+2
-	$(MAKE) across-features CODE=2+2 OPEN=1 SEED=7
+	$(MAKE) sim TIME=$(call size,40s,20s) OPTIONS="$(CODED)"
+	for secured in $$($(call sample,2) tests/runner/sample 0 1); do export GFS_SECURED=$$secured; \
+		$(CODED_MATRIX) --nemesis $(subst +last-lost,,$(MIXES)) $(call size,,--sample 8) && \
+		$(CODED_MATRIX) --nemesis $(VOLUME_MIXES) --volumes 2 $(call size,,--sample 4) && \
+		$(DISK_ERRORS) $(CODED) && \
+		$(ROT) $(CODED) && \
+		$(ROT) $(CODED) --all-replicas && \
+		$(JEPSEN) restore $(CODED) $(SEEDED) $(call size,,--rounds 1) || exit; done
+	$(FULL_ONLY)$(MAKE) across-features CODE=2+2
+	$(FULL_ONLY)$(MAKE) across-features CODE=2+2 OPEN=1 SEED=$$(($(or $(SEED),2) + 5))
 
 # Builds programs with fail points (docs/develop/decisions/0016) beside the ordinary ones, and runs the tests that need them.
 FAULTY = GFS_BIN=$(TARGET)/faults/gfs $(TARGET)/faults/gfs-jepsen
+CLOCKS = $(FAULTY) matrix --time 10s $(SEEDED) $(call size,,--sample 10) --nemesis clock-jump+clock-drift+disk-slow
 .PHONY: faulty-programs
 faulty-programs: setup-tests
 	$(BUILD) --features faults --bin gfs --bin gfs-jepsen
 	@mkdir -p $(TARGET)/faults && cp $(TARGET)/release/gfs $(TARGET)/release/gfs-jepsen $(TARGET)/faults/
 faults: faulty-programs
 	$(UNIT_TESTS) --package gfs-transport --features faults fault::
-	@GFS_BIN=$(TARGET)/faults/gfs tests/run ignored \
+	@$(call sample,8) GFS_BIN=$(TARGET)/faults/gfs tests/run ignored \
 		events_that_had_no_room removed_when_empty_or_given_up without_an_answer_stays_with_its_volume at_each_step_of_a_conversion
-	$(FAULTY) faults
-	$(FAULTY) matrix --time 10s --nemesis clock-jump+clock-drift+disk-slow+kill+pause+leader+cut-heartbeats+cut-servers
-	$(FAULTY) matrix --time 10s --nemesis clock-jump+clock-drift+disk-slow+leader+cut-groups --volumes 2 --workload mixed,volumes
+	$(FAULTY) faults $(SEEDED) $(call size,,--sample 20)
+	$(CLOCKS)+kill+pause+leader+cut-heartbeats+cut-servers
+	$(CLOCKS)+leader+cut-groups --volumes 2 --workload mixed,volumes
 
 # Tests the workloads: each must pass without a bug, and report a violation with each deliberate bug (`gfs_proto::fault::has_bug`).
 bugs: faulty-programs
-	GFS_BIN=$(TARGET)/faults/gfs jepsen/bugs $(TARGET)/faults/gfs-jepsen
+	$(call sample,3) GFS_BIN=$(TARGET)/faults/gfs jepsen/bugs $(TARGET)/faults/gfs-jepsen
 
 # Tests the tests: makes small changes to FILES, or to the lines that differ from BASE, and lists those that no test notices.
 # It uses the unit tests of the changed crates, and the integration tests whose names contain a word of WITH. AGAIN=1 gives the survivors
@@ -359,10 +406,13 @@ BASE ?= main~1
 mutants: setup
 	@python/run mutants $(FILES) --base $(BASE) --integration $(WITH) $(if $(AGAIN),--again) $(OPTIONS)
 
+# Benchmarks fail on a wrong result or a broken count. They only report their times.
+BENCH = $(RUN) gfs-bench --
+SHORT_BENCH = --rounds 1 --seconds 0.3 --mib 64 --files 5000 --mount-files 100
 bench: setup-tests build
-	$(RUN) gfs-bench
-	@python/run bench
-	@tests/run ignored ::timing_ ten_million_chunks
+	$(BENCH) $(call size,,$(SHORT_BENCH))
+	@python/run bench $(call size,,--mib 32 --rounds 1)
+	@tests/run ignored ten_million_chunks
 
 bench-page: setup-tests
 	$(BUILD) --bin gfs --bin gfs-bench
@@ -373,48 +423,36 @@ bench-render:
 	python3 bench/page/render.py
 
 bench-long: setup-tests build
-	$(RUN) gfs-bench -- --rivals
-	$(RUN) gfs-bench -- names --files 10000000 --rounds 3 --seconds 6
-	$(RUN) gfs-bench -- mount --delay-ms 1 --mount-files 1000
-	$(RUN) gfs-bench -- volumes
-	$(RUN) gfs-bench -- versions
-	$(RUN) gfs-bench -- paper
-	$(RUN) gfs-bench -- repair
-	$(RUN) gfs-bench -- fleet
-	$(RUN) gfs-bench -- fleet idle --servers 342 --chunks 992000 --files 735000
-	$(RUN) gfs-bench -- fleet snapshot commands --servers 12 --chunks 1000000
-	$(RUN) gfs-bench -- fleet idle outage --real --servers 64 --chunks 56000 --pause 4
-	$(RUN) gfs-bench -- fleet --code 4+2 --chunks 1000000
-	$(RUN) gfs-bench -- sync-memory
-	$(RUN) gfs-bench -- counts
-	$(JEPSEN) repair
-	$(JEPSEN) repair --lost 2 --chunks 1000
-	$(JEPSEN) repair --chunk-kib 4 --rate-mb 1000
-	$(JEPSEN) grow
-	$(JEPSEN) stop primary --rounds 8
+	$(BENCH) --rivals $(call size,,$(SHORT_BENCH) small-objects --object-kib 4 --object-clients 4)
+	$(FULL_ONLY)$(BENCH) names --files 10000000 --rounds 3 --seconds 6
+	$(BENCH) mount --delay-ms 1 $(call size,--mount-files 1000,$(SHORT_BENCH))
+	$(BENCH) volumes $(call size,,--rounds 1 --seconds 1)
+	$(BENCH) versions $(call size,,--versions 10000 --seconds 1)
+	$(FULL_ONLY)$(BENCH) paper
+	$(BENCH) repair $(call size,,--links-mb 40 --files 1000)
+	$(BENCH) fleet $(call size,,--servers 120 --chunks 20000 --clients 200 --pause 4)
+	$(FULL_ONLY)$(BENCH) fleet idle --servers 342 --chunks 992000 --files 735000
+	$(BENCH) fleet snapshot commands --servers 12 --chunks $(call size,1000000,10000)
+	$(FULL_ONLY)$(BENCH) fleet idle outage --real --servers 64 --chunks 56000 --pause 4
+	$(FULL_ONLY)$(BENCH) fleet --code 4+2 --chunks 1000000
+	$(BENCH) sync-memory $(call size,,--files 10000)
+	$(FULL_ONLY)$(JEPSEN) repair
+	$(JEPSEN) repair --lost 2 --chunks $(call size,1000,100)
+	$(FULL_ONLY)$(JEPSEN) repair --chunk-kib 4 --rate-mb 1000
+	$(JEPSEN) grow $(call size,,--files 200)
+	$(JEPSEN) stop primary --rounds $(call size,8,2)
 
 # Explores all states of the protocol model; `make test` explores only the first ones.
+MODELS = bugs variants fence claims volumes locks lookups reports appends prefetch read-only drafts holes blocks code
 model:
-	$(RUN) gfs-model -- check
-	$(RUN) gfs-model -- bugs
-	$(RUN) gfs-model -- variants
-	$(RUN) gfs-model -- fence
-	$(RUN) gfs-model -- claims
-	$(RUN) gfs-model -- volumes
-	$(RUN) gfs-model -- locks
-	$(RUN) gfs-model -- lookups
-	$(RUN) gfs-model -- reports
-	$(RUN) gfs-model -- appends
-	$(RUN) gfs-model -- prefetch
-	$(RUN) gfs-model -- read-only
-	$(RUN) gfs-model -- drafts
-	$(RUN) gfs-model -- holes
-	$(RUN) gfs-model -- blocks
-	$(RUN) gfs-model -- code
+	$(call size,,STATES=300000) $(RUN) gfs-model -- check
+	$(RUN) gfs-model -- walk $(call size,60,10) $(SEED)
+	for model in $$($(call sample,4) tests/runner/sample $(MODELS)); do \
+		$(call size,,STATES=300000) $(RUN) gfs-model -- $$model || exit; done
 
 # Runs the targets under libFuzzer, then those of the commands, the gateway and the mount, without coverage. `make test` runs
 # each of them on a few inputs.
-GFS_FUZZ_SECONDS ?= 20
+GFS_FUZZ_SECONDS ?= $(call size,20,2)
 fuzz: build
 	@$(RUN) gfs-fuzz -- run --seconds $(GFS_FUZZ_SECONDS)
 	@GFS_FUZZ_SECONDS=$(GFS_FUZZ_SECONDS) $(CARGO) test --locked --release --quiet --package gfs-cli --package gfs-gateway --package gfs-mount fuzz_targets_pass_a_long_run -- --ignored --nocapture
@@ -424,7 +462,7 @@ fuzz-corpus: build
 	@$(RUN) gfs-fuzz -- minimise
 
 # Each seed is a process; a failing one prints the command that repeats it.
-SEEDS ?= 0..40
+SEEDS ?= $(or $(SEED),0)..$(shell expr $(or $(SEED),0) + $(call size,40,2))
 TIME ?= 20s
 sim: setup
 	$(RUN) gfs-sim -- sweep --seeds $(SEEDS) --time $(TIME) $(OPTIONS)

@@ -37,7 +37,7 @@ pub use nemesis::{FAULTS, Fault};
 pub use report::export::{Format, export};
 pub use report::report;
 pub use runs::ledger::{Ledger, Sum, tally};
-pub use runs::matrix::{Mixes, Strikes, cells, missing_prerequisites, mixes};
+pub use runs::matrix::{Mixes, Strikes, cells, missing_prerequisites, mixes, one_in};
 pub use runs::parallel::run_in_processes;
 pub use runs::runner::{CONVERSIONS, Plan, check_file, run, run_at_least};
 pub use runs::scale::scale_of_seed;

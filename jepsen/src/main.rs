@@ -1,6 +1,7 @@
 //! `gfs-jepsen`: tests a real cluster under faults, and judges the answers that its clients got.
 
 use std::io::Write;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -12,8 +13,8 @@ use gfs_jepsen::{
     ACTIONS, CONVERSIONS, DiskErrorPlan, Format, Ledger, Loss, Measured, Mixes, Needs, Placement, Plan,
     Promise, RepairPlan, RotSpread, STANDING_VOLUMES_MAX, Site, StopPlan, Strikes, Subject, Sweep, Verdict,
     WaitLimits, all_workloads, cells, check_file, disk_errors, export, grow, lost_masters, measure,
-    missing_prerequisites, mixes, parse_time, power, repair, report, restore, rot_shards, rot_with, run,
-    run_in_processes, stop, sweep, tally,
+    missing_prerequisites, mixes, one_in, parse_time, power, repair, report, restore, rot_shards, rot_with,
+    run, run_in_processes, stop, sweep, tally,
 };
 use gfs_proto::coding::Code;
 use tokio::runtime::Runtime;
@@ -92,6 +93,9 @@ enum Command {
         /// Number of runs at a time. For every two cores of the machine, only one of them is under load.
         #[arg(long, default_value_t = 1, value_parser = RangedU64ValueParser::<usize>::new().range(1..=64))]
         jobs: usize,
+        /// Make only one in this many runs. The seed chooses which.
+        #[arg(long, default_value_t = NonZeroUsize::MIN)]
+        sample: NonZeroUsize,
     },
     /// Judge a history.jsonl again.
     Check {
@@ -188,6 +192,9 @@ enum Command {
         /// How often each fail point must trigger. For high numbers, choose a smaller --batch.
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
         strikes: u64,
+        /// Test only one in this many fail points. The seed chooses which.
+        #[arg(long, default_value_t = NonZeroUsize::MIN)]
+        sample: NonZeroUsize,
         /// Seed of all random choices [default: random].
         #[arg(long)]
         seed: Option<u64>,
@@ -199,6 +206,9 @@ enum Command {
         /// Number of files of 1 MiB that three chunkservers store before the empty one joins.
         #[arg(long, default_value_t = 1000)]
         files: usize,
+        /// Fail if clients read more slowly by more than this percentage.
+        #[arg(long)]
+        at_most: Option<f64>,
     },
     /// Stop a server with SIGTERM again and again, and measure how long clients wait meanwhile.
     Stop(StopPlan),
@@ -356,8 +366,9 @@ async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<
             let plan = Plan { workload, nemesis, time_ms, seed, clients, operations, volumes, code };
             Ok(run_one(&plan, site, keep, ledger).await?.is_good())
         }
-        Command::Matrix { time, workload, nemesis, volumes, code, seed, jobs } => {
-            let runs = Runs { time, seed: seed.unwrap_or_else(draw), volumes, code, jobs, site, ledger };
+        Command::Matrix { time, workload, nemesis, volumes, code, seed, jobs, sample } => {
+            let seed = seed.unwrap_or_else(draw);
+            let runs = Runs { time, seed, volumes, code, jobs, sample, site, ledger };
             run_matrix(&workload, &nemesis, &runs).await
         }
         Command::Check { file, workload } => {
@@ -401,10 +412,10 @@ async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<
             print_line(&repaired.to_string())?;
             Ok(repaired.is_good())
         }
-        Command::Grow { files } => {
+        Command::Grow { files, at_most } => {
             let grown = grow(files, print_line).await?;
             print_line(&grown.to_string())?;
-            Ok(grown.slowdown() <= 20.0)
+            Ok(at_most.is_none_or(|most| grown.slowdown() <= most))
         }
         Command::Stop(plan) => {
             let stalls = stop(plan, print_line).await?;
@@ -414,8 +425,9 @@ async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<
         Command::Measure { subject, by, limits, rounds, holds } => {
             print_violations(&run_measure(subject, holds, by, rounds, site).await?.excesses(limits), None, "")
         }
-        Command::Faults { points, actions, batch, strikes, seed } => {
-            run_sweep(&Sweep { points, actions, batch, strikes, seed: seed.unwrap_or_else(draw) }).await
+        Command::Faults { points, actions, batch, strikes, sample, seed } => {
+            let seed = seed.unwrap_or_else(draw);
+            run_sweep(&Sweep { points, actions, batch, strikes, sample, seed }).await
         }
     }
 }
@@ -528,12 +540,13 @@ struct Runs<'a> {
     volumes: usize,
     code: Option<Code>,
     jobs: usize,
+    sample: NonZeroUsize,
     site: &'a Site,
     ledger: Option<&'a Ledger>,
 }
 
 async fn run_matrix(workloads: &[String], nemesis: &[String], runs: &Runs<'_>) -> Result<bool> {
-    let Runs { time, seed, volumes, code, jobs, site, ledger } = *runs;
+    let Runs { time, seed, volumes, code, jobs, sample, site, ledger } = *runs;
     let Mixes { runs: mixes, left_out } = mixes(nemesis, |needs| site.has(needs))?;
     for mix in &left_out {
         print_line(&format!("left out, impossible on this machine: {}", mix.join("+")))?;
@@ -541,13 +554,17 @@ async fn run_matrix(workloads: &[String], nemesis: &[String], runs: &Runs<'_>) -
     let mut strikes = Strikes::of(&left_out);
     let mut plans = Vec::new();
     for plan in cells(workloads, &mixes, u64::try_from(time.as_millis())?, seed, volumes) {
-        strikes.expect(&plan.nemesis);
         // Some workloads need root, or have nothing that these faults could affect.
         match plan.fault_names(site) {
             Ok(_) => plans.push(Plan { code, ..plan }),
-            Err(why) => print_line(&format!("{:<10} left out: {why:#}", plan.workload))?,
+            Err(why) => {
+                strikes.expect(&plan.nemesis);
+                print_line(&format!("{:<10} left out: {why:#}", plan.workload))?;
+            }
         }
     }
+    let plans = one_in(sample, seed, plans);
+    plans.iter().for_each(|plan| strikes.expect(&plan.nemesis));
     let sum = run_in_processes(&plans, jobs, site, ledger).await?;
     strikes.add(&sum.counts);
     // If a run can't finish, its cell of the matrix has failed.

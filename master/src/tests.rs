@@ -69,7 +69,7 @@ async fn stopping_leader_waits_for_a_successor_whose_disk_stalls() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_successor_leads_within_a_second_of_a_stop() {
     stop_leader_and_expect_successor(Duration::ZERO, Duration::from_secs(1)).await;
 }

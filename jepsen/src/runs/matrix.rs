@@ -1,6 +1,7 @@
 //! Selects the runs of a matrix: every workload under every mix of faults.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
 
 use anyhow::{Result, ensure};
 
@@ -47,6 +48,13 @@ pub fn cells(
         volumes,
         code: None,
     })
+}
+
+/// One in `count` of the cases, and at least one. So many seeds in a row choose each case once.
+pub fn one_in<T>(count: NonZeroUsize, seed: u64, cases: Vec<T>) -> Vec<T> {
+    let count = count.get().min(cases.len()) as u64;
+    let is_chosen = |position: u64| (position + seed % count).is_multiple_of(count);
+    (0..).zip(cases).filter_map(|(position, case)| is_chosen(position).then_some(case)).collect()
 }
 
 /// How often each fault of a matrix has taken effect.
@@ -178,6 +186,18 @@ mod tests {
             cells(&[], &[vec![]], 1, 1, 2).filter(|plan| plan.volumes == 2).count(),
             WORKLOADS.len() + 1
         );
+    }
+
+    #[test]
+    fn samples_of_seeds_in_a_row_have_each_case_once() {
+        for (count, seeds) in [(1, 1), (3, 3), (50, 7)] {
+            let sample = |seed| one_in(NonZeroUsize::new(count).unwrap(), u64::MAX - seed, (0..7).collect());
+            let samples: Vec<Vec<u8>> = (0..seeds).map(sample).collect();
+            assert!(samples.iter().all(|sample| !sample.is_empty()));
+            let mut all = samples.concat();
+            all.sort_unstable();
+            assert_eq!(all, [0, 1, 2, 3, 4, 5, 6]);
+        }
     }
 
     #[test]

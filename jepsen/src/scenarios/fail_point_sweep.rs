@@ -8,6 +8,7 @@
 mod churn;
 mod stage;
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,6 +21,7 @@ use tokio::task::JoinSet;
 use crate::all_files::client;
 use crate::cold_files::ColdFiles;
 use crate::history::verdict::Verdict;
+use crate::runs::matrix::one_in;
 use crate::runs::runner::wait_until_whole;
 use crate::workload::{Load, Scene, WORKLOADS, Workload};
 use stage::Stage;
@@ -59,7 +61,9 @@ pub struct Sweep {
     pub batch: usize,
     /// A test ends when its fail point has triggered this often.
     pub strikes: u64,
-    /// Seed of the clients' choices.
+    /// Only one in this many fail points is tested.
+    pub sample: NonZeroUsize,
+    /// Seed of the sample, and of the clients' choices.
     pub seed: u64,
 }
 
@@ -94,10 +98,11 @@ impl Sweep {
         let wanted = |point: &&Point| {
             self.points.is_empty() || self.points.iter().any(|part| point.name.contains(part.as_str()))
         };
+        let chosen = one_in(self.sample, self.seed, POINTS.iter().filter(wanted).collect());
         let mut cells = Vec::new();
         for action in &self.actions {
             ensure!(ACTIONS.contains(&action.as_str()), "unknown action {action:?}");
-            let points = POINTS.iter().filter(wanted).filter(|point| {
+            let points = chosen.iter().filter(|point| {
                 // Fail points of clients are in this process, which must not crash.
                 (action != "error" || point.fails)
                     && (action != "crash" || !point.name.starts_with("client::"))

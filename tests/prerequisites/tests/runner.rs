@@ -55,7 +55,7 @@ bad: ; ! mkdir target/failed
 partial: ; "$$tests/prerequisites/skip" a "needs root"
 END
         commit() { git add . && git -c user.name=test -c user.email=test@example.com commit -qm test; }
-        check() { tests/release-check "$@" | awk 'rows { printf "%s ", $2 } /^check / { rows = 1 }'; echo "${PIPESTATUS[0]}"; }
+        check() { tests/release-check "$@" | awk 'rows && !/minutes after/ { printf "%s ", $2 } /^check / { rows = 1 }'; echo "${PIPESTATUS[0]}"; }
         git init -q && commit
     "#;
     bash(&format!("{project}\n{script}")).1
@@ -72,6 +72,39 @@ fn release_check_resumes_and_remembers_failures() {
     ];
     let printed = in_project("check good; check; check; check bad; cat target/count");
     assert_eq!(printed.lines().collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn quick_results_do_not_count_for_the_full_check() {
+    let printed = in_project("QUICK=1 check good; check partial; QUICK=1 check good; cat target/count");
+    let expected =
+        "passed pending pending 0\npending pending incomplete 1\npassed pending pending 0\nran\nran\n";
+    assert_eq!(printed, expected);
+}
+
+#[test]
+fn release_check_draws_and_prints_a_new_seed() {
+    let script = r#"
+        sed -i 's/echo ran/echo $(SEED)/' Makefile && commit
+        for seed in '' '' 5; do SEED=$seed tests/release-check good | awk '$1 == "good" { print $4 }'; done
+        cat target/count"#;
+    let printed = in_project(script);
+    let seeds: Vec<&str> = printed.lines().collect();
+    assert_eq!(seeds[..3], seeds[3..], "the table shows the seeds that the checks got");
+    assert!(seeds[0] != seeds[1] && seeds[2] == "5", "{seeds:?}");
+}
+
+#[test]
+fn samples_of_seeds_in_a_row_have_each_item_once() {
+    let samples = |one_in, seeds| {
+        let script = format!(
+            r#"for s in {seeds}; do SEED=$s SAMPLE={one_in} "$tests/runner/sample" a b c | xargs; done"#
+        );
+        bash(&script).1
+    };
+    assert_eq!(samples("", "7"), "a b c\n");
+    assert_eq!(samples("2", "8 9"), "a c\nb\n");
+    assert_eq!(samples("50", "3 4 5"), "a\nc\nb\n");
 }
 
 #[test]

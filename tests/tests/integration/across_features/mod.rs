@@ -111,15 +111,17 @@ async fn coded_files_keep_the_rules_of_undo_and_restore() {
     Box::pin(run(Plan { seed: 1, rounds: 2, steps_per_round: 60, code, is_secured: true })).await;
 }
 
-/// `SEED` names the first seed, and `CODE` an erasure code for all files. With `OPEN=1` the cluster is unsecured.
+/// `SEED` names the first seed, `RUNS` their number, and `CODE` an erasure code for all files. With `OPEN=1` the cluster is
+/// unsecured.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes for each seed; make across-features runs it"]
 async fn long_run_across_features() {
-    let first = std::env::var("SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(2);
+    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let first = number("SEED").unwrap_or(2);
     let code = std::env::var("CODE").ok().filter(|text| !text.is_empty()).map(|text| text.parse().unwrap());
     let is_secured = !std::env::var("OPEN").is_ok_and(|text| text == "1");
     // A seed with a code waits eight minutes for conversions, and a test has an hour.
-    let seeds = if code.is_some() { 5 } else { 10 };
+    let seeds = number("RUNS").unwrap_or(if code.is_some() { 5 } else { 10 });
     for seed in first..first + seeds {
         Box::pin(run(Plan { seed, rounds: 4, steps_per_round: 400, code, is_secured })).await;
         eprintln!("seed {seed} passed");

@@ -33,7 +33,7 @@ async fn voters_agree_that_a_killed_leader_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_ten_elections_in_a_row_begin_early() {
     kill_leaders(10).await;
 }

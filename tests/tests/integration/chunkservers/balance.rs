@@ -82,7 +82,7 @@ async fn many_small_chunks_are_repaired() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_small_chunks_are_repaired_quickly() {
     let took = repair_small_chunks().await;
     // More than 200 chunks need repair. An idle machine repairs 100 a second.

@@ -33,7 +33,7 @@ async fn appends_go_on_when_chunkservers_are_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_stopped_chunkservers_delay_no_append() {
     // In the first seconds of its term, a leader waits before it replaces a stopped server, because an
     // earlier leader may have allowed the server to serve reads. Let these seconds pass.

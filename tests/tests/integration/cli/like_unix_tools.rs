@@ -186,7 +186,7 @@ fn masters_are_found_or_the_mistake_is_named(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_lost_servers_cost_one_timeout() {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
     interrupted_put_continues(&cluster).await;

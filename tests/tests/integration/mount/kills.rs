@@ -67,7 +67,7 @@ async fn programs_can_be_killed_during_an_outage() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_killed_programs_end_soon() {
     require!(Need::Fuse);
     kill_a_long_truncate(Duration::from_secs(10)).await;

@@ -250,7 +250,7 @@ async fn remembered_names_show_own_changes_at_once_and_others_soon() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_remembered_names_expire_within_seconds() {
     check_remembered_names(Duration::from_secs(3)).await;
 }
@@ -361,7 +361,7 @@ async fn a_name_can_be_made_by_one_host_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_delegation_of_a_dead_host_ends_soon() {
     check_names_are_made_once(Duration::from_secs(10)).await;
 }
@@ -417,7 +417,7 @@ async fn mount_outlives_the_loss_of_the_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_calls_fail_soon_after_a_short_timeout() {
     check_loss_of_the_cluster(Duration::from_secs(2)).await;
 }
@@ -468,7 +468,7 @@ async fn closed_files_and_new_ones_survive_an_outage() {
 
 /// A create needs the directory's attributes and names, which the mount caches for less than a second.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_file_is_created_in_the_first_second_of_an_outage() {
     check_files_survive_an_outage(|directory| {
         // A path from the mount point would need the masters, once the kernel has forgotten the root's attributes.
@@ -561,7 +561,7 @@ async fn a_file_replaced_on_another_host_is_written_under_its_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_other_host_sees_a_new_file_within_seconds() {
     check_writes_to_replaced_files(Duration::from_secs(3)).await;
 }

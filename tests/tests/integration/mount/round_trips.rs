@@ -10,7 +10,7 @@ use crate::{json_lines, printed};
 const DIRECTORIES: u32 = 30;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_programs_that_walk_or_make_a_tree_take_few_round_trips() {
     require!(Need::Fuse, Need::Program("git"));
     let cluster = Cluster::start(Shape::default()).await.unwrap();

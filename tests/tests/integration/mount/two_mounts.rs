@@ -20,7 +20,7 @@ async fn programs_on_two_mounts_see_what_was_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_caches_of_two_mounts_expire_in_time() {
     run_random_programs(Duration::ZERO).await;
 }

@@ -59,7 +59,7 @@ async fn variables_of_minio_give_a_key_and_buckets_in_a_secured_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_stop_ends_before_docker_kills() {
     let mut single = Instance::new();
     single.start(&[&ROOT.variables()[..], &[("GFS_S3_BUCKETS", "work")]].concat(), &[]).await;

@@ -307,7 +307,13 @@ fn each_default_release_has_an_upgrade_test() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the programs of all releases; make test-releases runs it"]
 async fn no_call_fails_from_all_other_releases_and_back() {
-    for release in Release::ALL.into_iter().filter(|release| !release.is_tested_by_default()) {
+    let named = std::env::var("RELEASES").unwrap_or_default();
+    let is_wanted = |release: &Release| match named.trim() {
+        "" => !release.is_tested_by_default(),
+        commits => commits.contains(release.commit()),
+    };
+    assert!(Release::ALL.iter().any(is_wanted), "RELEASES names no commit of tests/releases/releases.txt");
+    for release in Release::ALL.into_iter().filter(is_wanted) {
         eprintln!("upgrading from {release:?}");
         upgrade_and_return_under_load(release).await;
     }

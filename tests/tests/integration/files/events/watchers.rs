@@ -79,7 +79,7 @@ async fn commit_wakes_a_watcher_that_waits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a timing claim; make bench runs it"]
+#[ignore = "a timing claim; make test-timing runs it"]
 async fn timing_commit_wakes_a_watcher_at_once() {
     let slowest = wake_a_watcher().await;
     assert!(slowest < Duration::from_millis(200), "a master holds a call for a second: {slowest:?}");
