@@ -69,14 +69,14 @@ fn run(cli: Cli, verbosity: Verbosity, timing: Option<Timing>) -> Result<()> {
         process::exit_with_parent::exit_with_parent()?;
         process::open_file_limit::raise_open_file_limit();
     }
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let mut runtime = process::runtime::builder();
     if matches!(cli.command, Command::WatchChunkserver(_) | Command::WatchLockedJob) {
         runtime.worker_threads(1);
     } else if std::thread::available_parallelism().is_ok_and(|processors| processors.get() == 1) {
         // Even with one processor, use two worker threads: one keeps answering while the other waits for the disk.
         runtime.worker_threads(2);
     }
-    let runtime = runtime.enable_all().build()?;
+    let runtime = runtime.build()?;
     if !matches!(cli.command, Command::WatchChunkserver(_) | Command::WatchLockedJob | Command::Dev(_)) {
         gfs_proto::task::start_common_beat();
         trace::watch_for_stalls(runtime.handle());

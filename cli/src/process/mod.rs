@@ -9,6 +9,7 @@ pub(crate) mod memory;
 mod metric_help;
 pub(crate) mod open_file_limit;
 mod process_metrics;
+pub(crate) mod runtime;
 pub(crate) mod secret_input;
 pub(crate) mod shared_directory;
 pub(crate) mod stop_signal;
