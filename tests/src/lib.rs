@@ -31,7 +31,7 @@ pub use hosts::{Hosts, Loopback};
 pub use leftovers::{name_of_this_process, remove_leftovers};
 pub use linked_files::Stage;
 pub use local_trees::{Digest, Tree, digest_of, digest_of_file, write_noise};
-pub use master_states::{ALARM_LINE, check_no_alarm, compare_states};
+pub use master_states::{ALARM_LINE, check_no_alarm, compare_states, count_rows};
 pub use mounted::Mounted;
 pub use needs::{Need, faketime_library};
 pub use ports::{PortReservation, free_address, free_ports};

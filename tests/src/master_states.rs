@@ -42,6 +42,16 @@ pub async fn compare_states(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// The number of rows in the replicated state of the root group's leader.
+///
+/// # Errors
+/// The leader does not answer.
+pub async fn count_rows(cluster: &Cluster) -> Result<u64> {
+    let status = cluster.status().await?;
+    let mut peer = PeerClient::new(net::channel(cluster.environment()?.net, &status.leader, HASH_TIMEOUT)?);
+    Ok(peer.state_hash(pb::StateHashRequest { cluster: status.cluster }).await?.into_inner().rows)
+}
+
 async fn compare_states_of(cluster: &Cluster, group: &str) -> Result<()> {
     let environment = cluster.environment()?;
     let status = eventually("the group has a leader", TIMEOUT, async || cluster.status_of(group).await);

@@ -98,6 +98,11 @@ impl Mounted {
         &self.point
     }
 
+    /// The id of the mount's process.
+    pub fn process_id(&self) -> u32 {
+        self.process.id()
+    }
+
     /// Stops the mount as systemd does. After that, everything that was written is in the cluster.
     ///
     /// # Errors

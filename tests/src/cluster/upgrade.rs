@@ -63,6 +63,11 @@ impl Cluster {
         }
     }
 
+    /// From now on, the program under test runs all new commands, such as mounts.
+    pub fn upgrade_commands(&mut self) {
+        self.command_program = None;
+    }
+
     /// Starts a server again with the program under test, as [`Cluster::restart_cleanly`] does.
     ///
     /// # Errors
