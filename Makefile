@@ -356,6 +356,13 @@ acceptance: setup-tests build
 	$(FULL_ONLY)PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-state tests::
 	$(FULL_ONLY)tests/run ignored large_clusters_of_earlier_releases dead_for_ten_minutes snapshot_of_a_million_files
 
+# The cluster begins with the previous release. TIME=3m is the short form.
+.PHONY: soak
+soak: TIME = 90m
+soak: setup-tests build
+	@tests/releases/build $$(tests/releases/build --previous)
+	$(JEPSEN) soak --time $(TIME) $(addprefix --seed=,$(SEED))
+
 across-features: setup-tests
 	@$(call size,,RUNS=1) SEED=$(SEED) CODE=$(CODE) OPEN=$(OPEN) tests/run ignored long_run_across_features
 

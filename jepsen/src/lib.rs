@@ -48,4 +48,5 @@ pub use scenarios::lost_masters::{LostMastersReport, lost_masters};
 pub use scenarios::power_cuts::{PowerReport, Promise, power};
 pub use scenarios::restore::{RestoreReport, restore};
 pub use scenarios::shard_rot::rot_shards;
+pub use scenarios::soak::{SoakPlan, SoakReport, soak};
 pub use workload::{Load, STANDING_VOLUMES_MAX, Scene, WORKLOADS, Workload, all_workloads};

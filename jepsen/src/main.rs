@@ -11,10 +11,10 @@ use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser
 use clap::{Parser, Subcommand, ValueEnum};
 use gfs_jepsen::{
     ACTIONS, CONVERSIONS, DiskErrorPlan, Format, Ledger, Loss, Measured, Mixes, Needs, Placement, Plan,
-    Promise, RepairPlan, RotSpread, STANDING_VOLUMES_MAX, Site, StopPlan, Strikes, Subject, Sweep, Verdict,
-    WaitLimits, all_workloads, cells, check_file, disk_errors, export, grow, lost_masters, measure,
+    Promise, RepairPlan, RotSpread, STANDING_VOLUMES_MAX, Site, SoakPlan, StopPlan, Strikes, Subject, Sweep,
+    Verdict, WaitLimits, all_workloads, cells, check_file, disk_errors, export, grow, lost_masters, measure,
     missing_prerequisites, mixes, one_in, parse_time, power, repair, report, restore, rot_shards, rot_with,
-    run, run_in_processes, stop, sweep, tally,
+    run, run_in_processes, soak, stop, sweep, tally,
 };
 use gfs_proto::coding::Code;
 use tokio::runtime::Runtime;
@@ -178,6 +178,9 @@ enum Command {
         #[arg(long)]
         seed: Option<u64>,
     },
+    /// Use a secured cluster with default settings for a long time, with kills and a rolling upgrade. Check all data, and that
+    /// memory, descriptors, threads and disk use level off and return. Needs /dev/fuse and the previous release.
+    Soak(SoakPlan),
     /// Trigger every fail point. GFS_BIN must name a program `gfs` built with the feature `faults`.
     Faults {
         /// Only fail points whose name contains one of these.
@@ -323,6 +326,7 @@ fn main() -> Result<ExitCode> {
             | Command::DiskErrors { .. }
             | Command::LostMasters
             | Command::Restore { .. }
+            | Command::Soak { .. }
             | Command::Repair { .. }
             | Command::Grow { .. }
             | Command::Stop { .. }
@@ -407,6 +411,11 @@ async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<
             run_rot(corruptions, spread, code, seed.unwrap_or_else(draw)).await
         }
         Command::DiskErrors(plan) => run_disk_errors(&plan).await,
+        Command::Soak(plan) => {
+            let seed = plan.seed.unwrap_or_else(draw);
+            let report = Box::pin(soak(&plan, seed, print_line)).await?;
+            print_violations(&report.findings, report.kept.as_deref(), &format!("seed {seed}"))
+        }
         Command::Repair(plan) => {
             let repaired = repair(plan, print_line).await?;
             print_line(&repaired.to_string())?;

@@ -26,7 +26,7 @@ use crate::hosts::{CLIENTS, Site};
 
 use commands::Commands;
 use mount::Threads;
-use s3::Gateway;
+pub(crate) use s3::Gateway;
 
 /// The bucket, and the directory of the cluster that is mounted.
 pub(crate) const ROOT: &str = "/doors";

@@ -34,20 +34,32 @@ enum Part<'a> {
 }
 
 /// A gateway, and a key for it.
-pub(super) struct Gateway {
+pub(crate) struct Gateway {
     client: Client,
 }
 
 impl Gateway {
     /// `key` is the output of `gfs --json key create`.
-    pub(super) fn new(address: &str, key: &[u8]) -> Result<Self> {
+    pub(crate) fn new(address: &str, key: &[u8]) -> Result<Self> {
         let authentication = Authentication::Presigned(serde_json::from_slice(key)?);
         Ok(Self { client: Client::new(address, authentication).in_region("gfs") })
     }
 
     /// Fails unless the gateway accepts the key.
-    pub(super) async fn check(&self) -> Result<()> {
+    pub(crate) async fn check(&self) -> Result<()> {
         self.list("").await.map(drop)
+    }
+
+    pub(crate) async fn read(&self, path: &str) -> Result<Vec<u8>> {
+        self.send(request("GET", path)).await
+    }
+
+    pub(crate) async fn put(&self, path: &str, body: &[u8]) -> Result<()> {
+        self.send(request("PUT", path).body(body)).await.map(drop)
+    }
+
+    pub(crate) async fn delete(&self, path: &str) -> Result<()> {
+        self.send(request("DELETE", path)).await.map(drop)
     }
 
     pub(super) async fn perform(&self, action: &Action) -> Outcome<Reply> {
@@ -68,9 +80,7 @@ impl Gateway {
                 match way {
                     Way::Multipart => self.upload(path, &body, None).await?,
                     Way::CopiedPart => self.upload(path, &body, Some(&format!("parts/{tag}"))).await?,
-                    Way::Plain | Way::FixedTime | Way::Mapped => {
-                        drop(self.send(request("PUT", path).body(&body)).await?)
-                    }
+                    Way::Plain | Way::FixedTime | Way::Mapped => self.put(path, &body).await?,
                 }
                 Ok(Reply::Done)
             }
@@ -82,22 +92,22 @@ impl Gateway {
                     self.send(request("PUT", &copy).header("x-amz-copy-source", &format!("{ROOT}/{path}")))
                         .await?;
                 }
-                Ok(Reply::Tag(tag_of(&self.send(request("GET", &copy)).await?)))
+                Ok(Reply::Tag(tag_of(&self.read(&copy).await?)))
             }
-            Action::Delete { path } => self.send(request("DELETE", path)).await.map(|_| Reply::Done),
-            Action::Read { path } => Ok(Reply::Tag(tag_of(&self.send(request("GET", path)).await?))),
+            Action::Delete { path } => self.delete(path).await.map(|()| Reply::Done),
+            Action::Read { path } => Ok(Reply::Tag(tag_of(&self.read(path).await?))),
             Action::List { directory } => self.list(&format!("{directory}/")).await.map(Reply::Names),
             Action::Touch { .. } | Action::Take { .. } => bail!("S3 has no call for {action:?}"),
         }
     }
 
     /// Uploads a body in as many parts as it has room for. With `source`, the last part is first stored there, and then copied.
-    async fn upload(&self, path: &str, body: &[u8], source: Option<&str>) -> Result<()> {
+    pub(crate) async fn upload(&self, path: &str, body: &[u8], source: Option<&str>) -> Result<()> {
         let mut parts: Vec<_> = body.chunks(PART_BYTES).map(Part::Sent).collect();
         if let (Some(source), Some(last), Some(bytes)) =
             (source, parts.last_mut(), body.chunks(PART_BYTES).next_back())
         {
-            self.send(request("PUT", source).body(bytes)).await?;
+            self.put(source, bytes).await?;
             *last = Part::Copied(source);
         }
         self.upload_parts(path, &parts).await

@@ -259,7 +259,7 @@ fn count_corruptions(
 }
 
 /// Compares all replicas of all chunks; returns the chunks whose replicas are equal.
-async fn compare_chunks(cluster: &Cluster, verdict: &mut Verdict) -> Result<SoundChunks> {
+pub(crate) async fn compare_chunks(cluster: &Cluster, verdict: &mut Verdict) -> Result<SoundChunks> {
     let client = client(cluster).await?;
     let mut sound = SoundChunks::new();
     let mut compared_count = 0;
