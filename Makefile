@@ -25,7 +25,7 @@ SEEDED = $(addprefix --seed=,$(SEED))
 .PHONY: help help-all setup setup-tests build build-kube python demo install optimised package dist check-dist check-package check-install docs
 .PHONY: test test-all test-secured test-in-volume test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
 .PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance disk-errors faults bugs mutants bench bench-long
-.PHONY: release-builds test-timing hadoop test-hadoop bench-hadoop bench-page bench-render
+.PHONY: release-builds test-timing soak hadoop test-hadoop bench-hadoop bench-page bench-render
 .PHONY: across-features erasure-coding model fuzz fuzz-corpus sim sim-faults doors page proof
 
 define HELP
@@ -82,6 +82,7 @@ Check a release
   make jepsen           a real cluster under faults of processes, network, disks and members (80 minutes)
   make jepsen-volumes   only its runs with two metadata volumes (10 minutes)
   make acceptance       16 clients append 10,000 records each under faults; measures failover times (half an hour)
+  make soak             90 minutes of use with kills and an upgrade, in search of leaks; needs /dev/fuse (TIME=90m)
   make across-features  random steps in many features at once, with restores, against a model (ten seeds from SEED on)
   make disk-errors      every file operation of real servers fails or hangs for a while, with 1 and 3 replicas; needs cc
   make erasure-coding   the simulation, faults, disk errors, damage, restores and random steps, on files with the code 2+2
@@ -356,12 +357,11 @@ acceptance: setup-tests build
 	$(FULL_ONLY)PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-state tests::
 	$(FULL_ONLY)tests/run ignored large_clusters_of_earlier_releases dead_for_ten_minutes snapshot_of_a_million_files
 
-# The cluster begins with the previous release. TIME=3m is the short form.
-.PHONY: soak
-soak: TIME = 90m
+# The cluster begins with the previous release.
+soak: TIME = $(call size,90m,3m)
 soak: setup-tests build
 	@tests/releases/build $$(tests/releases/build --previous)
-	$(JEPSEN) soak --time $(TIME) $(addprefix --seed=,$(SEED))
+	$(JEPSEN) soak --time $(TIME) $(SEEDED)
 
 across-features: setup-tests
 	@$(call size,,RUNS=1) SEED=$(SEED) CODE=$(CODE) OPEN=$(OPEN) tests/run ignored long_run_across_features
