@@ -91,7 +91,9 @@ fn build(named: &[String]) -> io::Result<()> {
 fn build_with(target: Option<&String>) -> io::Result<()> {
     let mut cargo = Command::new("cargo");
     cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
-    cargo.args(["fuzz", "build", "--fuzz-dir", "libfuzzer", "--sanitizer", "none"]).args(target);
+    cargo.args(["fuzz", "build", "--fuzz-dir", "libfuzzer", "--sanitizer", "none"]);
+    // By default cargo-fuzz builds for its own platform, and its released binaries are for musl.
+    cargo.args(["--target", &host_tuple()?]).args(target);
     // Links the RocksDB of the normal build instead of building it again with coverage.
     if std::env::var_os("ROCKSDB_LIB_DIR").is_none()
         && let Some(directory) = rocksdb()
@@ -106,6 +108,16 @@ fn build_with(target: Option<&String>) -> io::Result<()> {
     ))
 }
 
+/// The platform of the Rust toolchain, such as `x86_64-unknown-linux-gnu`.
+fn host_tuple() -> io::Result<String> {
+    let mut rustc = Command::new("rustc");
+    let output = rustc.current_dir(env!("CARGO_MANIFEST_DIR")).args(["--print", "host-tuple"]).output()?;
+    if !output.status.success() {
+        return Err(io::Error::other("`rustc --print host-tuple` fails: run it to see why"));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
 /// The directory of RocksDB in the normal build.
 fn rocksdb() -> Option<PathBuf> {
     let program = std::env::current_exe().ok()?;
@@ -118,8 +130,7 @@ fn rocksdb() -> Option<PathBuf> {
 /// Runs a target under libFuzzer; returns whether it succeeded, and its output. The target's `log` file shows
 /// the output during the run.
 fn libfuzzer(target: &str, arguments: &[String], directories: &[&Path]) -> io::Result<(bool, String)> {
-    let triple = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    let program = harness().join("target").join(triple).join("release").join(target);
+    let program = harness().join("target").join(host_tuple()?).join("release").join(target);
     let artifacts = harness().join("artifacts").join(target);
     for directory in directories.iter().copied().chain([artifacts.as_path()]) {
         std::fs::create_dir_all(directory)?;
