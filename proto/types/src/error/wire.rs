@@ -45,18 +45,20 @@ impl Error {
     /// Reads the bytes of [`Error::to_wire`]; anything else becomes [`Error::Internal`].
     pub fn from_wire(bytes: &[u8]) -> Self {
         // Most errors lack the field `newer`: don't parse them twice.
-        if bytes.windows(NEWER.len()).any(|window| window == NEWER.as_bytes())
+        let decoded = if bytes.windows(NEWER.len()).any(|window| window == NEWER.as_bytes())
             && let Ok(mut fields) = serde_json::from_slice::<BTreeMap<String, Value>>(bytes)
             && let Some(newer) = fields.values_mut().find_map(|fields| fields.get_mut(NEWER).map(Value::take))
             && let Ok(NewerError { error, text, retry }) = serde_json::from_value(newer)
         {
-            return serde_json::from_value(error).unwrap_or_else(|_| {
+            Ok(serde_json::from_value(error).unwrap_or_else(|_| {
                 // If this release does not know the `Retry` value either, retry until the caller's deadline.
                 let retry = serde_json::from_value(retry).unwrap_or(Retry::Later);
-                Self::Newer { text: truncate_text(&text), retry }
-            });
-        }
-        match serde_json::from_slice(bytes) {
+                Self::Newer { text, retry }
+            }))
+        } else {
+            serde_json::from_slice(bytes)
+        };
+        match decoded {
             Ok(Self::Newer { text, retry }) => Self::Newer { text: truncate_text(&text), retry },
             Ok(Self::Busy { what }) => Self::behind_busy(&what, bytes).unwrap_or(Self::Busy { what }),
             Ok(error) => error,
@@ -75,8 +77,11 @@ impl Error {
     /// The error that was sent as this `Busy`. A master of release 0.17 or earlier sends only the text.
     fn behind_busy(what: &str, bytes: &[u8]) -> Option<Self> {
         let mut sent: Value = serde_json::from_slice(bytes).ok()?;
-        if let Some(typed) = sent.pointer_mut("/Busy/typed") {
-            return serde_json::from_value(typed.take()).ok();
+        if let Some(typed) = sent.pointer_mut("/Busy/typed")
+            && let Ok(error) = serde_json::from_value::<Self>(typed.take())
+            && error.text_as_busy().is_some()
+        {
+            return Some(error);
         }
         let number_after = |prefix| what.strip_prefix(prefix)?.split([' ', ',']).next()?.parse::<u32>().ok();
         let overloaded = number_after(OVERLOADED).map(|ms| Self::Overloaded { retry_after_ms: ms.into() });
@@ -251,6 +256,23 @@ mod tests {
             assert_eq!(Error::from_wire(sent.to_string().as_bytes()), error, "from a new master");
             let of_old_master = serde_json::to_vec(&Error::Busy { what: text.to_owned() }).unwrap();
             assert_eq!(Error::from_wire(&of_old_master), error);
+        }
+    }
+
+    /// Otherwise the error would change when a server passes it on. Found by fuzzing.
+    #[test]
+    fn text_of_a_busy_counts_if_its_other_fields_are_odd() {
+        let what = format!("{OVERLOADED}5 ms");
+        let busy = serde_json::json!({"Busy": {"what": what}});
+        for sent in [
+            serde_json::json!({"Busy": {"what": what, "typed": {"Overloaded": {}}}}),
+            serde_json::json!({"Busy": {"what": what, "typed": busy}}),
+            serde_json::json!({"Busy": {"what": "", "newer": {"error": busy, "text": "", "retry": "Later"}}}),
+        ] {
+            assert_eq!(
+                Error::from_wire(sent.to_string().as_bytes()),
+                Error::Overloaded { retry_after_ms: 5 }
+            );
         }
     }
 }
