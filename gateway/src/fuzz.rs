@@ -22,6 +22,7 @@ use crate::auth::signature_v2::UrlV2;
 use crate::auth::signed_headers::{SignedHeaders, parameters_of};
 use crate::expiry::Runs;
 use crate::http::routing;
+use crate::http::sandbox::Sandbox;
 use crate::lifecycle::{Calendar, Rule, s3_form};
 use crate::mapping::object_paths::{BucketRoot, is_hidden_name};
 use crate::mapping::stored_metadata::{ContentRecord, DirectoryKind, StoredHeaders, Tags, encode_record};
@@ -42,6 +43,7 @@ use crate::storage::staging;
 use crate::transfer::checksums::{BodyHasher, S3Checksum};
 use crate::unsupported_headers;
 use crate::webhooks::Webhook;
+use crate::webhooks::skips::Skip;
 
 const TARGETS: &[Target] = &[
     Target::new("s3_chunks", chunks),
@@ -98,6 +100,7 @@ fn requests(data: &[u8]) {
     let mut request = Request::post(&uri).body(()).unwrap();
     request.headers_mut().clone_from(&headers);
     drop(routing::classify(&request));
+    check_sandbox(&uri, &headers);
     let target = BucketDomains::new(&["s3.test".into()]).target_of(&request);
     if let Ok(url) = UrlV2::take_from(&mut request, target.as_ref(), UNIX_EPOCH) {
         assert!(url.verify("secret").is_err());
@@ -125,6 +128,19 @@ fn requests(data: &[u8]) {
     }
     let values = headers.values().filter_map(|value| value.to_str().ok().map(str::to_owned));
     values.chain(parameters_of(&uri).map(|(_, value)| value)).for_each(|value| parse_as_anything(&value));
+}
+
+/// No other header takes the sandbox from a request for the host of a web UI.
+fn check_sandbox(uri: &Uri, headers: &HeaderMap) {
+    let domains = ["s3.test".to_owned()];
+    if let Ok(sandbox) = Sandbox::new(&[uri.to_string()], &domains) {
+        sandbox.is_needed_for(headers);
+    }
+    let sandbox = Sandbox::new(&["https://ui.test".to_owned()], &domains).unwrap();
+    sandbox.is_needed_for(headers);
+    let mut headers = headers.clone();
+    headers.append("host", HeaderValue::from_static("ui.test"));
+    assert!(sandbox.is_needed_for(&headers), "{headers:?}");
 }
 
 fn parse_as_anything(text: &str) {
@@ -158,6 +174,9 @@ fn read_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(data: &[u8]) -
 fn records(data: &[u8]) {
     read_back::<Tags>(data);
     read_back::<DirectoryKind>(data);
+    // The id of the root key.
+    read_back::<String>(data);
+    read_back::<Vec<Skip>>(data);
     let upload = read_back::<UploadRecord>(data).map(|upload| upload.headers);
     for headers in [read_back::<StoredHeaders>(data), upload].into_iter().flatten() {
         if let Some(date) = headers.expires.and_then(get_object::http_date_from_seconds) {

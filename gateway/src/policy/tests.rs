@@ -4,8 +4,9 @@ use super::actions::Action::{self, DeleteObjectVersion, GetObject, ListBucket, P
 use super::condition::{ConditionKey, Fact, Facts};
 use super::document::{self, Refusal, Subject};
 use super::network::Network;
-use super::statement::{Policy, Question};
+use super::statement::{Policy, Question, Statement};
 use super::stored::{BucketPolicy, PublicAccessBlock};
+use super::written::{is_deny, statements_of};
 
 /// A policy of the bucket `b` with one statement. `'` stands for `"`, and `@` for the beginning of a resource.
 fn parsed(fields: &str) -> Result<Policy, Refusal> {
@@ -47,6 +48,8 @@ pub(crate) fn fuzz_policies(data: &[u8]) {
         for policy in
             [Subject::Bucket("b"), Subject::Key].into_iter().flat_map(|of| document::parse(&written, of))
         {
+            let denies = policy.statements.iter().map(Statement::is_deny);
+            assert!(denies.eq(statements_of(&written).iter().map(is_deny)), "the two readers disagree");
             for (action, resource) in [(GetObject, &*format!("b/{object}")), (ListBucket, "b")] {
                 let asked = question(action, resource, &facts);
                 let is_allowed = policy.permissions(asked).next().is_some();

@@ -2,6 +2,8 @@
 
 use serde_json::{Value, json};
 
+use super::document::without_bom;
+
 fn field<'a>(object: &'a Value, wanted: &str) -> Option<&'a Value> {
     object.as_object()?.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value)
 }
@@ -13,7 +15,7 @@ fn items(value: Option<&Value>) -> &[Value] {
 
 /// The statements of a valid policy, as they were written.
 pub(crate) fn statements_of(text: &str) -> Vec<Value> {
-    items(field(&serde_json::from_str(text).unwrap_or_default(), "Statement")).to_vec()
+    items(field(&serde_json::from_str(without_bom(text)).unwrap_or_default(), "Statement")).to_vec()
 }
 
 pub(crate) fn is_deny(statement: &Value) -> bool {

@@ -7,7 +7,7 @@ pub(crate) mod duties;
 mod message;
 mod registry;
 mod sender;
-mod skips;
+pub(crate) mod skips;
 pub(crate) mod subscriptions;
 
 pub use registry::{Webhook, add, find, list};

@@ -14,7 +14,7 @@ const RECORD: &str = "trusted.gfs.key.webhook.skips";
 
 /// Holds only while the cursor of the bucket's queue is at this position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Skip {
+pub(crate) struct Skip {
     directory: u64,
     number: u64,
     change: u64,
