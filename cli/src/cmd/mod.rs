@@ -15,7 +15,7 @@ mod listing;
 mod locks;
 mod namespace;
 pub(crate) mod serve;
-mod standby;
+pub(crate) mod standby;
 mod sync;
 mod traces;
 mod transfer;

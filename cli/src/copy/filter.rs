@@ -55,7 +55,7 @@ impl Filter {
     }
 
     /// `path` starts at the top of the tree.
-    pub(super) fn excludes(&self, path: &Path, is_directory: bool) -> bool {
+    pub(crate) fn excludes(&self, path: &Path, is_directory: bool) -> bool {
         self.0
             .iter()
             .find(|rule| rule.matches(path, is_directory))

@@ -5,6 +5,8 @@
 
 mod access;
 mod aside;
+#[cfg(test)]
+pub(crate) mod fuzz;
 mod place;
 mod promote;
 mod records;

@@ -125,7 +125,7 @@ async fn choose(store: &Store<'_>, wanted: Option<&str>) -> Result<(CompleteCopy
             earlier
         }
         Some(_) | None => Promotion {
-            generation: manifest.generation + 1,
+            generation: manifest.next_generation()?,
             copy: copy.name.clone(),
             former_primary: manifest.primary.clone(),
             taken_ms: manifest

@@ -51,6 +51,13 @@ impl Manifest {
         self.directories.iter().find(|directory| directory.path == path)
     }
 
+    /// The generation of a cluster that promotes this copy.
+    pub(super) fn next_generation(&self) -> Result<u64> {
+        self.generation
+            .checked_add(1)
+            .context("the manifest of this copy is damaged: choose an older one with --copy")
+    }
+
     /// The moment that the oldest directory shows; `None` if one is missing.
     pub(super) fn taken_ms(&self, or_if_empty: u64) -> Option<u64> {
         let oldest = self.directories.iter().map(|directory| directory.taken_ms).min();
@@ -176,6 +183,12 @@ mod tests {
             encode(&decode::<Promotion>(PROMOTION.as_bytes()).unwrap()).unwrap(),
             PROMOTION.as_bytes()
         );
+    }
+
+    #[test]
+    fn copy_of_the_highest_generation_is_not_promoted() {
+        let next = |generation| Manifest { generation, ..Manifest::default() }.next_generation().ok();
+        assert_eq!([2, u64::MAX].map(next), [Some(3), None]);
     }
 
     #[test]

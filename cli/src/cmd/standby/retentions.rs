@@ -16,7 +16,7 @@ use crate::values::date::to_unix_ms;
 const PROTECTION: &str = "trusted.gfs.standby.protection";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-struct Protection {
+pub(super) struct Protection {
     retention: Option<Retention>,
     has_legal_hold: bool,
 }
@@ -26,7 +26,7 @@ impl Protection {
         Self { retention: file.retention, has_legal_hold: file.legal_hold == Some(true) }
     }
 
-    fn encode(self) -> String {
+    pub(super) fn encode(self) -> String {
         let mode = match self.retention.map(|retention| retention.mode) {
             Some(RetentionMode::Compliance) => "compliance",
             Some(RetentionMode::Governance) => "governance",
@@ -36,7 +36,7 @@ impl Protection {
         format!("{mode} {until} {}", if self.has_legal_hold { "on" } else { "off" })
     }
 
-    fn decode(stored: &[u8]) -> Option<Self> {
+    pub(super) fn decode(stored: &[u8]) -> Option<Self> {
         let mut words = std::str::from_utf8(stored).ok()?.split(' ');
         let (mode, until) =
             (words.next()?, UNIX_EPOCH.checked_add(Duration::from_millis(words.next()?.parse().ok()?))?);

@@ -14,7 +14,7 @@ use super::access::Access;
 use super::records::{self, Manifest, Promotion};
 use super::send::Sender;
 use super::sources::{self, Outgoing, Snapshot};
-use super::store::{CompleteCopy, Store, incoming_name, path_in_store, remove_for_good};
+use super::store::{CompleteCopy, Store, incoming_name, number_of_next_copy, path_in_store, remove_for_good};
 use crate::args::{ClientSettings, StandbyRun, TopSettings};
 use crate::cmd::transfer::progress::stop_on_signal;
 use crate::config::CommandSettings;
@@ -430,16 +430,11 @@ impl Copier<'_> {
         }
         fs.write(format!("{staging}/access.toml"), access).mode(0o600).await?;
         let written = fs.write(format!("{staging}/manifest.json"), records::encode(manifest)?).await?;
-        let last_number = store
-            .copy_names()
-            .await?
-            .iter()
-            .filter_map(|name| name.split('-').next()?.parse::<u64>().ok())
-            .max();
+        let number = number_of_next_copy(&store.copy_names().await?)?;
         let date =
             show_date_from_ms(newest_ms.unwrap_or_else(|| crate::values::date::to_unix_ms(written.created)));
         let digits: String = date.chars().filter(char::is_ascii_digit).collect();
-        let name = format!("{:08}-{}T{}Z", last_number.unwrap_or(0) + 1, &digits[..8], &digits[8..]);
+        let name = format!("{number:08}-{}T{}Z", &digits[..8], &digits[8..]);
         fs.rename(&staging, path_in_store(&format!("copies/{name}"))).parents().await?;
         self.publish_freshness(fs, store.copy(&name).await?.as_ref()).await?;
         Ok(name)

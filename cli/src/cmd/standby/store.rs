@@ -149,3 +149,25 @@ impl Store<'_> {
         Ok(())
     }
 }
+
+/// The number with which the name of a new copy begins.
+pub(super) fn number_of_next_copy(names: &[String]) -> Result<u64> {
+    let last = names.iter().filter_map(|name| name.split('-').next()?.parse::<u64>().ok()).max().unwrap_or(0);
+    last.checked_add(1).with_context(|| {
+        format!(
+            "no copy can follow the one with the number {last}: remove it from {}",
+            path_in_store("copies")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_copy_follows_the_highest_number() {
+        let next = |name: &str| number_of_next_copy(&[name.to_owned()]).ok();
+        assert_eq!(["00000007-x", "x", "18446744073709551615-x"].map(next), [Some(8), Some(1), None]);
+    }
+}

@@ -9,7 +9,7 @@ use crate::exit::usage_error;
 use crate::values::local_path;
 
 /// Each drive has a process and a port. A machine with more drives should run ordinary servers.
-const DRIVES_MAX: usize = 32;
+pub(crate) const DRIVES_MAX: usize = 32;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Redundancy {
@@ -77,7 +77,7 @@ fn too_many_drives() -> anyhow::Error {
 }
 
 /// Expands ranges such as `{1...4}` and `{01...12}`.
-fn expand_ranges(pattern: &Path) -> Result<Vec<PathBuf>> {
+pub(crate) fn expand_ranges(pattern: &Path) -> Result<Vec<PathBuf>> {
     let Some(text) = pattern.to_str() else { return Ok(vec![pattern.to_owned()]) };
     if text.is_empty() {
         return Err(usage_error("--data was given an empty path"));

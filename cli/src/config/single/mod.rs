@@ -2,7 +2,7 @@
 //!
 //! May use: nothing beside it.
 
-mod drives;
+pub(crate) mod drives;
 #[cfg(test)]
 mod tests;
 mod variables;

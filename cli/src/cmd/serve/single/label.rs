@@ -39,7 +39,7 @@ impl Label {
         format!("{lines}crc32 {:08x}\n", crc32fast::hash(lines.as_bytes()))
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
         let label = Self {
             store: ClusterId::from_hex(field("store ")?)?,

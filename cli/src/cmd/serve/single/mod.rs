@@ -8,6 +8,8 @@ mod children;
 mod console;
 mod directory;
 mod drives;
+#[cfg(test)]
+pub(crate) mod fuzz;
 pub(crate) mod health;
 mod label;
 mod mounts;

@@ -59,7 +59,7 @@ pub(super) fn depth_of(path: &Path) -> Option<usize> {
     Some(missing + depth_in(&String::from_utf8_lossy(&fs::read("/proc/self/mountinfo").ok()?), &real)?)
 }
 
-fn depth_in(mountinfo: &str, path: &Path) -> Option<usize> {
+pub(super) fn depth_in(mountinfo: &str, path: &Path) -> Option<usize> {
     let unescape = |field: &str| {
         PathBuf::from(field.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\"))
     };
