@@ -10,6 +10,8 @@ mod address;
 mod cluster;
 mod context;
 mod front_page;
+#[cfg(test)]
+mod fuzz;
 mod look;
 mod responses;
 mod screens;

@@ -27,6 +27,8 @@ use crate::context::Context;
 use crate::shell::{Content, Failure, Outcome};
 
 pub(crate) use dialog::{refusal, unknown_outcome};
+#[cfg(test)]
+pub(crate) use permissions::fuzz_permissions;
 
 /// The actions that S3 has too. Only these are open to the root key.
 const OF_ROOT_KEY: [&str; 12] = [

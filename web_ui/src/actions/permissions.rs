@@ -147,3 +147,12 @@ pub(super) async fn private_buckets(context: &Context<'_>, fields: &Fields) -> R
     let done = if is_on { "New buckets are private." } else { "Only buckets from the web UI are private." };
     Ok(Plan { body, ..Plan::new(title, verb, command, done.to_owned()) }.keeping(fields, &["on"]))
 }
+
+/// For the fuzz target: a form is refused, or has ids and a mode that `chown` and `chmod` take.
+#[cfg(test)]
+pub(crate) fn fuzz_permissions(fields: &Fields) {
+    let typed = ["owner", "group", "mode"].map(|name| Field::of(fields, name, "0"));
+    if let Ok(Wanted { owner, group, mode }) = Wanted::parse(&typed, &[]) {
+        assert!(![owner, group].contains(&Some(u32::MAX)) && mode <= Some(MODE_MAX));
+    }
+}

@@ -318,7 +318,7 @@ fn to_login_form(home: &str, next: &str, request: &Parts) -> Response<String> {
 }
 
 /// Any website can choose where a login leads, so that must be a screen.
-fn screen_or_home(next: &str) -> &str {
+pub(super) fn screen_or_home(next: &str) -> &str {
     let path = next.split('?').next().unwrap_or_default();
     if is_screen(path) && next.bytes().all(|byte| byte.is_ascii_graphic()) { next } else { "" }
 }

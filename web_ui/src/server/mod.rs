@@ -5,6 +5,8 @@
 
 mod connections;
 mod failed_logins;
+#[cfg(test)]
+pub(crate) mod fuzz;
 mod guard;
 mod login;
 mod login_checks;
