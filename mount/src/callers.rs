@@ -50,7 +50,7 @@ pub(crate) async fn system_call_of(caller: Caller) -> SystemCall {
 }
 
 /// The line has the call's number, six arguments, the stack pointer and the program counter.
-fn parse_system_call(line: &str) -> Option<SystemCall> {
+pub(crate) fn parse_system_call(line: &str) -> Option<SystemCall> {
     let mut fields = line.split_whitespace();
     let number: i64 = fields.next()?.parse().ok()?;
     let stack = u64::from_str_radix(fields.nth(6)?.strip_prefix("0x")?, 16).ok()?;

@@ -1,11 +1,13 @@
-//! The fuzz target of this crate: files with kept changes. `fuzz/src/lib.rs` explains how it runs.
+//! Fuzz targets of this crate: files with kept changes, and those of `/proc`. `fuzz/src/lib.rs` explains how they run.
 
 use bytes::Bytes;
 use gfs_fuzz::{Dice, Target};
 
+use crate::callers::parse_system_call;
+use crate::killed::shows_fatal_signal;
 use crate::unsaved_on_disk::format::{KeptChanges, KeptFileInfo};
 
-const TARGET: Target = Target::new("kept", kept);
+const TARGETS: &[Target] = &[Target::new("kept", kept), Target::new("proc_files", proc_files)];
 
 /// Maximum number of writes in a generated description.
 const WRITES_MAX: u64 = 5;
@@ -41,14 +43,21 @@ fn check_file(file: Vec<u8>) {
     assert_eq!(KeptChanges::parse(&written.into()), Some(kept));
 }
 
+/// Any text about a thread is read or ignored. A system call or a signal is found only in the fields that show one.
+fn proc_files(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    assert!(parse_system_call(&text).is_none() || text.split_whitespace().count() >= 8);
+    assert!(!shows_fatal_signal(&text) || text.contains("Pnd:"));
+}
+
 #[test]
 fn fuzz_targets_pass_on_corpus_and_random_input() {
-    gfs_fuzz::check(&TARGET);
+    TARGETS.iter().for_each(gfs_fuzz::check);
 }
 
 /// Runs without coverage: the targets of this crate exist only in its tests, so they can't be linked to libFuzzer.
 #[test]
 #[ignore = "runs for a while; make fuzz runs it"]
 fn fuzz_targets_pass_a_long_run() {
-    gfs_fuzz::drive(&[TARGET]);
+    gfs_fuzz::drive(TARGETS);
 }

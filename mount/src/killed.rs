@@ -138,7 +138,7 @@ pub(crate) async fn wait_until_killed(caller: Caller) {
 }
 
 /// Whether a thread's `/proc/ID/status` shows that a signal is ending it.
-fn shows_fatal_signal(status: &str) -> bool {
+pub(crate) fn shows_fatal_signal(status: &str) -> bool {
     let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
     let signals = |name| field(name).and_then(|set| u64::from_str_radix(set.trim(), 16).ok()).unwrap_or(0);
     // The kernel turns a fatal signal into a `SIGKILL` for each thread. A thread that has taken it gives up its memory
