@@ -23,14 +23,14 @@ use crate::replica::{
 use crate::requests::grant;
 use crate::store::{Content, fuzz as store};
 
-/// Memory limit of the target `disk`, which holds the undamaged disk images and a recovered disk.
+/// Memory limit of the targets `disk` and `health`, which hold the undamaged disk images and a recovered disk.
 const DISK_BYTES_HELD: usize = 48 << 20;
 
 /// Memory limit of the target `segment`, which holds the segments of a log and the part that a replay reads
 /// ahead.
 const READ_AHEAD_BYTES_HELD: usize = 3 << 20;
 
-/// Memory limit of the target `orders`, which holds a whole server with its log and files.
+/// Memory limit of the targets `orders` and `copies`, which hold a whole server with its log and files.
 const SERVER_BYTES_HELD: usize = 16 << 20;
 
 /// Memory limit of the target `shard_coding`, which holds a chunk and all its shards.
@@ -41,9 +41,11 @@ pub const TARGETS: &[Target] = &[
     Target::new("log_record", store::log_record),
     Target::new("segment", store::segment).holding(READ_AHEAD_BYTES_HELD),
     Target::new("disk", store::disk).holding(DISK_BYTES_HELD),
+    Target::new("health", store::health).holding(DISK_BYTES_HELD),
     Target::new("requests", requests),
     Target::new("replica", replica),
     Target::new("orders", orders::orders).holding(SERVER_BYTES_HELD),
+    Target::new("copies", orders::copies).holding(SERVER_BYTES_HELD),
     Target::new("shard_header", codec::shard_header),
     Target::new("shard_coding", codec::shard_coding).holding(SHARDS_BYTES_HELD),
 ];
@@ -67,7 +69,11 @@ pub fn requests(data: &[u8]) {
     (head.offset, head.length, head.deadline_ms) =
         (dice.small_number(), dice.small_number(), dice.small_number());
     let bytes = Bytes::copy_from_slice(dice.rest());
-    data::fuzz_parse(&Frame { head, meta: bytes.clone(), crcs: Vec::new() });
+    // Drafts and their parts are refused at once unless they have the first version.
+    let of_draft = Head { kind: FrameKind::DraftPart, version: ChunkVersion::NONE.next(), ..head.clone() };
+    for head in [head, of_draft] {
+        data::fuzz_parse(&Frame { head, meta: bytes.clone(), crcs: Vec::new() });
+    }
     if let Ok(request) = pb::StoreVersionRequest::decode(bytes.clone())
         && let Ok(grant) = grant::parse_grant(&request)
     {

@@ -21,11 +21,16 @@ use generator::{Generator, Scope, random_cluster};
 /// Memory that a target may allocate if it builds whole states and checks their invariants.
 const STATE_BYTES_HELD: usize = 8 << 20;
 
+/// Memory for JSON as a tree: an object takes several hundred bytes, however short its text is.
+const JSON_BYTES_HELD: usize = 4 << 20;
+
 pub const TARGETS: &[Target] = &[
     Target::new("messages", service::messages).holding(STATE_BYTES_HELD),
     Target::new("soft_state", soft_state).holding(STATE_BYTES_HELD),
     Target::new("questions", service::questions).holding(STATE_BYTES_HELD),
     Target::new("answers", leader::answers).holding(STATE_BYTES_HELD),
+    Target::new("running", crate::overview::crashes::fuzz_running),
+    Target::new("bucket_rules", service::bucket_rules).holding(JSON_BYTES_HELD),
 ];
 
 /// Checks that the soft state stays consistent, whatever messages chunkservers send.

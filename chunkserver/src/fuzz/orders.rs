@@ -1,6 +1,8 @@
 //! Fuzz target `orders`: a chunkserver with its files in memory receives arbitrary orders from leaders and
 //! primaries, and arbitrary answers from masters.
 
+mod copies;
+
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,6 +30,7 @@ use crate::requests::{garbage, grant, reconcile, write};
 use crate::state::server::Chunkserver;
 use crate::state::{session_expiry, upkeep};
 use crate::store::{Content, Options, Store};
+pub(super) use copies::copies;
 
 /// Size of the simulated disk.
 const DISK_BYTES: u64 = 8 << 20;

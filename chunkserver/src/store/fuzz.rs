@@ -1,5 +1,6 @@
 //! Fuzz targets of the store: its formats, and damaged disks (`fuzz/src/lib.rs` explains how they run).
 
+mod health;
 mod image;
 
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use gfs_proto::size::BLOCK_BYTES;
 use super::directories::recover::{RecoveredDisk, Recovery};
 use super::files::{Files, Open};
 use super::formats::checksums;
-use super::formats::identity::IdentityFile;
+use super::formats::identity::{self, IdentityFile};
 use super::formats::records::{
     PartHead, Record, TABLE_HEADER_BYTES, TableEntry, TableHeader, parse_part, put_part,
 };
@@ -21,6 +22,7 @@ use super::log::segment::{Replay, Segment, Segments, segment_path};
 use super::log::sizes::SegmentSizes;
 use super::paths::{chunk_directory, chunk_file_name};
 use crate::store::disk::chunk_table::Slot;
+pub(crate) use health::health;
 use image::{Image, images, repaired};
 
 /// Size of the simulated disk on which a damaged image is recovered.
@@ -168,11 +170,8 @@ pub(crate) fn disk(data: &[u8]) {
             *bytes = repaired(name, std::mem::take(bytes));
         }
     }
-    let machine = MemoryFiles::new(DISK_BYTES);
-    for (name, bytes) in &files {
-        let file = machine.open(&Path::new("/disk").join(name), Open::Create);
-        assert!(file.is_ok_and(|file| file.write_at(bytes, 0).is_ok()));
-    }
+    let machine = machine_with(&files);
+    check_identity(image, &files, &machine);
     let opening = Recovery {
         files: &machine,
         directory: Path::new("/disk"),
@@ -188,6 +187,26 @@ pub(crate) fn disk(data: &[u8]) {
         // The recovered disk can be recovered again, with the same chunks.
         let again = Recovery { life: 100, boot_id: image.boot_id.clone(), ..opening }.recover();
         assert!(repairs || again.is_ok_and(|again| again.chunks.len() == recovered.chunks.len()));
+    }
+}
+
+/// A machine with these files in `/disk`.
+fn machine_with(files: &BTreeMap<String, Vec<u8>>) -> MemoryFiles {
+    let machine = MemoryFiles::new(DISK_BYTES);
+    for (name, bytes) in files {
+        let file = machine.open(&Path::new("/disk").join(name), Open::Create);
+        assert!(file.is_ok_and(|file| file.write_at(bytes, 0).is_ok()));
+    }
+    machine
+}
+
+/// Checks that a damaged disk never gets another identity, and keeps its own if only the second copy is damaged.
+fn check_identity(image: &Image, files: &BTreeMap<String, Vec<u8>>, machine: &MemoryFiles) {
+    let (directory, whole) = (Path::new("/disk"), &image.files[identity::NAME]);
+    let ids = |identity: IdentityFile| (identity.uuid, identity.directory, identity.cluster, identity.server);
+    let loaded = IdentityFile::load(machine, directory).ok().flatten().map(ids);
+    if loaded.is_some() || files.get(identity::NAME) == Some(whole) {
+        assert_eq!(loaded, IdentityFile::parse(directory, whole).ok().map(ids));
     }
 }
 

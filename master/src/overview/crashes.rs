@@ -50,14 +50,35 @@ impl Crashes {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             opened => {
                 opened?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-                let text = String::from_utf8_lossy(&bytes);
-                text.lines().filter_map(|line| line.parse().ok()).for_each(|at_ms| crashes.add(at_ms));
+                crashes = Self::parse(&bytes);
                 crashes.add(now.raw());
             }
         }
-        let lines: Vec<String> = crashes.recent(now).map(|at_ms| format!("{at_ms}\n")).collect();
-        fs::write(path, lines.concat())?;
+        fs::write(path, crashes.to_text(now))?;
         Ok(crashes)
+    }
+
+    fn parse(file: &[u8]) -> Self {
+        let (mut crashes, text) = (Self::default(), String::from_utf8_lossy(file));
+        text.lines().filter_map(|line| line.parse().ok()).for_each(|at_ms| crashes.add(at_ms));
+        crashes
+    }
+
+    fn to_text(&self, now: UnixMs) -> String {
+        self.recent(now).map(|at_ms| format!("{at_ms}\n")).collect()
+    }
+}
+
+/// Fuzz target: the next start reads all recent crashes of any file `running`, and writes them as they were.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz_running(data: &[u8]) {
+    let mut crashes = Crashes::parse(data);
+    for now in [0, crashes.0.back().copied().unwrap_or(0), u64::MAX].map(UnixMs::from_raw) {
+        crashes.add(now.raw());
+        let text = crashes.to_text(now);
+        assert!(text.len() as u64 <= FILE_BYTES_MAX && crashes.0.len() <= CRASHES_MAX);
+        let again = Crashes::parse(text.as_bytes());
+        assert_eq!((again.count(now), again.to_text(now)), (crashes.count(now), text));
     }
 }
 

@@ -15,6 +15,7 @@ use gfs_state::{Command, MemoryState, Proposal, apply, invariant};
 use prost::Message;
 
 use super::messages::convert;
+pub(crate) use super::sharing::fuzz_bucket_rules as bucket_rules;
 pub(crate) use questions::questions;
 
 use crate::cluster::Report;

@@ -6,8 +6,10 @@ use gfs_fuzz::{Dice, Target};
 use gfs_proto::Error;
 use gfs_proto::id::{EntryId, LogIndex};
 
+use crate::lookup::file_versions::resolve_earlier_path;
 use crate::schema::codec::{self, Encodable};
 use crate::schema::format::{self, StoredReply, system};
+use crate::schema::{access, events, file_versions, share_links};
 use crate::{
     Chunk, CopyOrigin, Counters, Entry, Master, MemoryState, Proposal, Reply, Server, Session, Settings,
     Sums, TrashRecord, UncountedEntries, WatchedChunk, apply as apply_one, invariant,
@@ -47,7 +49,14 @@ pub fn state_codec(data: &[u8]) {
     check_round_trip::<Sums>(data);
     check_round_trip::<WatchedChunk>(data);
     check_round_trip::<UncountedEntries>(data);
+    check_round_trip::<format::SnapshotBuild>(data);
+    check_round_trip::<access::UserRow>(data);
+    check_round_trip::<file_versions::Edition>(data);
+    check_round_trip::<share_links::ShareLink>(data);
+    check_round_trip::<share_links::LinkSummary>(data);
     check_keys(data);
+    let earlier_path = resolve_earlier_path(&MemoryState::default(), &String::from_utf8_lossy(data));
+    assert!(earlier_path.is_none_or(|path| path.starts_with('/')));
     if let Ok(proposal) = Proposal::decode(data) {
         assert!(!proposal.to_string().is_empty());
     }
@@ -70,6 +79,15 @@ fn check_keys(data: &[u8]) {
     }
     if let Some(handle) = system::parse_pending_grant_key(data) {
         assert_eq!(system::pending_grant_key(handle)[1..], data[1..]);
+    }
+    if let Some(until) = system::parse_skipped_handles_key(data) {
+        assert_eq!(system::skipped_handles_key(until), data);
+    }
+    if let Some(name) = format::parse_name_key(data) {
+        assert_eq!(format::name_key(EntryId::default(), name)[8..], data[8..]);
+    }
+    if let Some(directory) = events::parse_queue_key(data) {
+        assert!(data.starts_with(&events::queue_key(directory, "")));
     }
 }
 

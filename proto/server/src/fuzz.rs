@@ -1,5 +1,7 @@
 //! Fuzz targets of the crates in `proto/`. `fuzz/src/lib.rs` explains how to run them.
 
+mod heartbeat_link;
+
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,7 +23,7 @@ use gfs_types::frame::{self, Frame, HEAD_BYTES, Head, Kind, META_BYTES_MAX};
 use gfs_types::id::{ChunkHandle, ChunkVersion, ClusterId, ServerId, Uuid};
 use gfs_types::path::{FilePath, NAME_BYTES_MAX, Name, PATH_BYTES_MAX, PATH_DEPTH_MAX};
 use gfs_types::pb;
-use gfs_types::size::{ByteOffset, ChunkBytes, PAYLOAD_BYTES_MAX, block_pieces};
+use gfs_types::size::{ByteOffset, ChunkBytes, MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX, block_pieces};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, ReadBuf};
 use tonic::{Code, Status};
@@ -34,6 +36,9 @@ const STREAM_BYTES_MAX: usize = 1 << 20;
 /// it fills.
 const FRAME_BYTES_HELD: usize = PAYLOAD_BYTES_MAX as usize + 5 * STREAM_BYTES_MAX;
 
+/// Memory for a heartbeat link: the longest reply, for which it makes room before the bytes arrive, and copies of the stream.
+const HEARTBEAT_BYTES_HELD: usize = MESSAGE_BYTES_MAX + 8 * STREAM_BYTES_MAX;
+
 /// Memory for the parts of a text: about 150 bytes for each of its lines.
 const SECRETS_BYTES_HELD: usize = 16 << 20;
 
@@ -44,6 +49,7 @@ const CALL_LOG_BYTES_HELD: usize = 16 << 20;
 pub const TARGETS: &[Target] = &[
     Target::new("frame", frame).holding(FRAME_BYTES_HELD),
     Target::new("link", link).holding(FRAME_BYTES_HELD),
+    Target::new("heartbeat_link", heartbeat_link::heartbeat_link).holding(HEARTBEAT_BYTES_HELD),
     Target::new("passes", passes),
     Target::new("call_log", call_log).holding(CALL_LOG_BYTES_HELD),
     Target::new("path", path),
@@ -236,10 +242,17 @@ pub fn path(data: &[u8]) {
 }
 
 /// Fuzz target for the credentials of a server, and for files with tokens and invitations: no line is lost, and a whole
-/// token is found after any text.
+/// token is found after any text. The secret and the id of a share link have only one spelling.
 pub fn secrets(data: &[u8]) {
-    use gfs_types::access::{Invitation, Token, decode_saved_text, split_saved_text};
+    use gfs_types::access::{Invitation, LinkId, LinkSecret, Token, decode_saved_text, split_saved_text};
     crate::access::fuzz_credentials(data);
+    let typed = String::from_utf8_lossy(data);
+    if let Ok(secret) = LinkSecret::parse(&typed) {
+        assert_eq!(secret.to_text(), typed);
+    }
+    if let Ok(id) = LinkId::parse(&typed) {
+        assert_eq!(id.to_string(), typed.to_ascii_lowercase());
+    }
     let Ok(token) = Token::generate().map(|token| token.to_text()) else { return };
     let text = format!("{}\n{token}", decode_saved_text(data));
     let parts = split_saved_text(&text);

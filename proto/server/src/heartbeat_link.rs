@@ -20,7 +20,7 @@ use crate::call_log;
 /// Its last byte is the version of this format.
 pub const GREETING: [u8; 4] = *b"GFH1";
 /// Several times what a heartbeat with the most leases, failures and disks needs.
-const REQUEST_BYTES_MAX: usize = 1 << 20;
+pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// Room for a usual message.
 const BUFFER_BYTES: usize = 1024;
 

@@ -139,6 +139,11 @@ pub(crate) fn fuzz_history(data: &[u8]) {
     let body = String::from_utf8_lossy(data);
     let titled = format!("{}\n{body}", header_line(&body));
     for mut history in [data, titled.as_bytes()].into_iter().filter_map(History::parse) {
+        let again = serde_json::to_string(&history).unwrap_or_default();
+        assert_eq!(
+            History::parse(format!("{}\n{again}", header_line(&again)).as_bytes()).as_ref(),
+            Some(&history)
+        );
         history.renew_newest_stamp();
         history.add_start_stamp(Uuid::from_bytes([7; 16]));
         assert!(!history.stamps().is_empty());

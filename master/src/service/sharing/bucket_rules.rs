@@ -24,9 +24,7 @@ pub(super) fn reason_to_pause(view: &dyn View, link: &ShareLink) -> Result<Optio
     }
     // Any directory can be a bucket of some gateway.
     for (directory, name) in link.directories.iter().skip(1).zip(link.path.names()) {
-        if setting(view, *directory, BLOCK)?
-            .is_some_and(|block| block["block_policy"] != false || block["restrict"] != false)
-        {
+        if setting(view, *directory, BLOCK)?.is_some_and(|block| blocks_links(&block)) {
             return Ok(Some(format!("the bucket {name} has a public access block")));
         }
         if !link.key.is_empty() && setting(view, *directory, POLICY)?.is_some_and(|policy| has_deny(&policy))
@@ -47,8 +45,16 @@ fn setting(view: &dyn View, bucket: EntryId, name: &str) -> Result<Option<Value>
         Err(Rejected::NotFound { .. } | Rejected::NotADirectory { .. }) => return Ok(None),
         found => found?.pop().map(|(_, value)| value).filter(|value| !value.is_empty()),
     };
+    Ok(stored.as_deref().map(parse_setting))
+}
+
+fn parse_setting(stored: &[u8]) -> Value {
     let value_of = |record: Value| record.get("value").filter(|_| record["version"] == 1).cloned();
-    Ok(stored.map(|stored| serde_json::from_slice(&stored).ok().and_then(value_of).unwrap_or_default()))
+    serde_json::from_slice(stored).ok().and_then(value_of).unwrap_or_default()
+}
+
+fn blocks_links(block: &Value) -> bool {
+    block["block_policy"] != false || block["restrict"] != false
 }
 
 fn has_deny(record: &Value) -> bool {
@@ -57,4 +63,18 @@ fn has_deny(record: &Value) -> bool {
     let statements = &document["Statement"];
     let statements = statements.as_array().map_or(std::slice::from_ref(statements), Vec::as_slice);
     statements.iter().any(|statement| statement["Effect"] != "Allow")
+}
+
+/// Fuzz target: a setting that can't be read pauses a link, and so does a policy with a `Deny` in any of its statements.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz_bucket_rules(data: &[u8]) {
+    let setting = parse_setting(data);
+    let (blocks, denies) = (blocks_links(&setting), has_deny(&setting));
+    assert!(setting.is_object() || (blocks && denies), "a setting that can't be read lets a link work");
+    let Ok(statement) = serde_json::from_slice::<Value>(data) else { return };
+    let deny = serde_json::json!({"Effect": "Deny"});
+    for statements in [[&statement, &deny], [&deny, &statement]] {
+        let text = serde_json::json!({"Statement": statements}).to_string();
+        assert!(has_deny(&serde_json::json!({"text": text})), "{text}");
+    }
 }

@@ -18,6 +18,8 @@ use gfs_state::schema::codec::encode;
 use gfs_state::schema::command::SHARING_LEVEL;
 use tonic::{Request, Response};
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use self::bucket_rules::fuzz_bucket_rules;
 use crate::service::Answer;
 use crate::service::audit::note_lookup;
 use crate::service::chunk_tokens::ChunkAccess;
