@@ -6,6 +6,8 @@
 //! - [`check`], in `make test`: the corpus and 256 random inputs.
 //! - libFuzzer with coverage, in `make fuzz` (`fuzz/libfuzzer/`).
 //! - [`drive`] without coverage, for crates that libFuzzer can't be linked to.
+//!
+//! docs/develop/formats.md lists the targets, and says how to add one.
 
 mod corpus;
 mod dice;

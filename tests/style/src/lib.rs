@@ -9,6 +9,7 @@ mod aliases;
 #[path = "../../../proto/transport/src/fault/list.rs"]
 mod fail_points;
 mod features;
+mod fuzzing;
 mod layers;
 mod metrics;
 mod test_suite;
