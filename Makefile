@@ -215,7 +215,7 @@ release-builds: setup-tests
 	@tests/run build
 	$(BUILD) --config .ci/demo.toml --bin demo
 	$(BUILD) --bins --example page_fixtures
-	$(UNIT_TESTS) --no-run --package gfs-state --package gfs-cli --package gfs-gateway --package gfs-mount
+	$(UNIT_TESTS) --no-run --package gfs-state --package gfs-cli --package gfs-gateway --package gfs-mount --package gfs-page
 	$(UNIT_TESTS) --no-run --package gfs-transport --features faults
 	$(BUILD) --bin gfs-sim --features gfs-sim/faults
 	$(CARGO) test --locked --release --no-run --package gfs-sim --features faults
@@ -457,12 +457,13 @@ model:
 	for model in $$($(call sample,4) tests/runner/sample $(MODELS)); do \
 		$(call size,,STATES=300000) $(RUN) gfs-model -- $$model || exit; done
 
-# Runs the targets under libFuzzer, then those of the commands, the gateway and the mount, without coverage. `make test` runs
-# each of them on a few inputs.
+# Runs the targets under libFuzzer, then those of the commands, the gateway, the mount and the web UI, without coverage.
+# `make test` runs each of them on a few inputs.
 GFS_FUZZ_SECONDS ?= $(call size,20,2)
 fuzz: build
 	@$(RUN) gfs-fuzz -- run --seconds $(GFS_FUZZ_SECONDS)
-	@GFS_FUZZ_SECONDS=$(GFS_FUZZ_SECONDS) $(CARGO) test --locked --release --quiet --package gfs-cli --package gfs-gateway --package gfs-mount fuzz_targets_pass_a_long_run -- --ignored --nocapture
+	@GFS_FUZZ_SECONDS=$(GFS_FUZZ_SECONDS) $(CARGO) test --locked --release --quiet --package gfs-cli --package gfs-gateway --package gfs-mount \
+		--package gfs-page fuzz_targets_pass_a_long_run -- --ignored --nocapture
 
 # Reduces each corpus to the smallest set of inputs that covers the same code.
 fuzz-corpus: build

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! gfs-fuzz run [--seconds N] [TARGET..]   prints one line per target; exit code 1 if one crashed
+//! gfs-fuzz build [TARGET..]               only compiles the targets
 //! gfs-fuzz minimise [TARGET..]            merges new inputs into the corpus and keeps the smallest set with the same coverage
 //! ```
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command prints its result")]
@@ -38,9 +39,10 @@ fn main() -> ExitCode {
 
 /// Runs the command; returns the number of crashed targets.
 fn run(arguments: &[String]) -> io::Result<usize> {
-    let usage = || io::Error::other("usage: gfs-fuzz run [--seconds N] [TARGET..] | minimise [TARGET..]");
+    let usage =
+        || io::Error::other("usage: gfs-fuzz run [--seconds N] [TARGET..] | build|minimise [TARGET..]");
     let (verb, mut rest) = arguments.split_first().ok_or_else(usage)?;
-    if !["run", "minimise"].contains(&verb.as_str()) {
+    if !["run", "build", "minimise"].contains(&verb.as_str()) {
         return Err(usage());
     }
     let mut seconds = SECONDS_DEFAULT;
@@ -59,7 +61,7 @@ fn run(arguments: &[String]) -> io::Result<usize> {
     for target in all.iter().filter(|target| rest.is_empty() || rest.contains(target)) {
         if verb == "run" {
             crashes += usize::from(!fuzz(target, seconds)?);
-        } else {
+        } else if verb == "minimise" {
             minimise(target)?;
         }
     }
