@@ -1,6 +1,6 @@
 # A secured cluster of three masters and four chunkservers, each in a container with a volume of its own.
 #
-#   podman build -f deploy/Containerfile -t gfs .
+#   podman build --format docker -f deploy/Containerfile -t gfs .
 #   podman compose -f deploy/compose.yaml run --rm create     # once: makes the cluster
 #   podman compose -f deploy/compose.yaml up -d
 #   podman compose -f deploy/compose.yaml run --rm login      # once: logs the client in, and invites the chunkservers
@@ -13,10 +13,10 @@
 
 x-server: &server
   image: gfs
-  restart: unless-stopped
+  # With `unless-stopped`, podman-restart.service would not start the container after a reboot.
+  restart: always
   # A leader hands over its leadership before it stops, and a chunkserver finishes its writes.
   stop_grace_period: 60s
-  ulimits: { nofile: 1048576 }
 
 services:
   create:
