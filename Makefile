@@ -256,6 +256,11 @@ kubernetes: build build-kube
 	@$(call sample,16) $(call size,,NODES=3) GFS_OLD_BIN=$(or $(GFS_OLD_BIN),$(TARGET)/releases/$(LAST_RELEASE)/gfs) \
 		tests/kubernetes/run all $(ONLY) $(PROOFS)
 
+# Podman comes from Debian and Docker Compose from conda-forge. Both are kept in target/containers.
+.PHONY: test-containers
+test-containers: $(if $(GFS_BIN),,build)
+	@tests/containers/run $(if $(ONLY),-k "$(ONLY)")
+
 # The programs come from crates.io, and are kept in target/judges.
 posix: setup-tests build
 	@$(call sample,2) $(call size,,STEPS=3000 SECONDS_OF_TWO_MOUNTS=40 FIO_SIZE=32M BUILT_CRATE=gfs-types) \
@@ -267,6 +272,7 @@ SCRIPTS = .ci/run .ci/rustc .ci/setup tests/run tests/release-check tests/runner
 SCRIPTS += tests/prerequisites/skip tests/releases/build tests/s3_clients/ceph deploy/check-install deploy/run-tour docs/site/build
 SCRIPTS += tests/runner/sample deploy/portable deploy/dist deploy/check deploy/check-dist
 SCRIPTS += tests/releases/store-clusters hadoop/build hadoop/install hadoop/run
+SCRIPTS += tests/containers/base.sh tests/containers/install tests/containers/machine tests/containers/run tests/kubernetes/cluster/install
 # What `cargo clippy -- -D warnings` sets. With it, `cargo doc` reuses clippy's results instead of checking our crates again.
 AS_CLIPPY = RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver"
 AS_CLIPPY += CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
