@@ -25,7 +25,7 @@ SEEDED = $(addprefix --seed=,$(SEED))
 .PHONY: help help-all setup setup-tests build build-kube python demo install optimised package dist check-dist check-package check-install docs
 .PHONY: test test-all test-secured test-in-volume test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
 .PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance disk-errors faults bugs mutants bench bench-long
-.PHONY: release-builds test-timing soak hadoop test-hadoop bench-hadoop bench-page bench-render
+.PHONY: release-builds test-timing test-containers soak hadoop test-hadoop bench-hadoop bench-page bench-render
 .PHONY: across-features erasure-coding model fuzz fuzz-corpus sim sim-faults doors page proof
 
 define HELP
@@ -78,6 +78,7 @@ Check a release
   make test-ui          clicks through the web UI, and takes screenshots; needs Chromium and Node.js 26 (PARTS=NAME for one)
   make posix            pjdfstest, fsx, fio and a build on the mount while servers are killed; needs root and /dev/fuse
                         (XFSTESTS=DIRECTORY, a clone of xfstests, adds its tests of locks; OPEN=1: unsecured)
+  make test-containers  the manual's commands for containers, under Podman; needs root, Debian 12 and micromamba (ONLY=WORD for some)
   make kubernetes       the chart and the driver on five nodes; needs root, Debian and micromamba (ONLY="NAME.." for some)
   make jepsen           a real cluster under faults of processes, network, disks and members (80 minutes)
   make jepsen-volumes   only its runs with two metadata volumes (10 minutes)
@@ -257,9 +258,8 @@ kubernetes: build build-kube
 		tests/kubernetes/run all $(ONLY) $(PROOFS)
 
 # Podman comes from Debian and Docker Compose from conda-forge. Both are kept in target/containers.
-.PHONY: test-containers
 test-containers: $(if $(GFS_BIN),,build)
-	@tests/containers/run $(if $(ONLY),-k "$(ONLY)")
+	@$(call sample,2) tests/containers/run $(if $(ONLY),-k "$(ONLY)")
 
 # The programs come from crates.io, and are kept in target/judges.
 posix: setup-tests build
