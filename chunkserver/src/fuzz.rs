@@ -69,7 +69,7 @@ pub fn requests(data: &[u8]) {
     (head.offset, head.length, head.deadline_ms) =
         (dice.small_number(), dice.small_number(), dice.small_number());
     let bytes = Bytes::copy_from_slice(dice.rest());
-    // Drafts and their parts are refused at once unless they have the first version.
+    // Use the first chunk version: with any other, the server refuses a draft or its parts before it reads them.
     let of_draft = Head { kind: FrameKind::DraftPart, version: ChunkVersion::NONE.next(), ..head.clone() };
     for head in [head, of_draft] {
         data::fuzz_parse(&Frame { head, meta: bytes.clone(), crcs: Vec::new() });

@@ -57,7 +57,7 @@ pub struct SoakPlan {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct SoakReport {
-    /// Wrong data, failed calls and leaks, as sentences.
+    /// One message for each wrong byte, failed call or leak that the test has found.
     pub findings: Vec<String>,
     /// The primary cluster's directory, which is kept if there are findings.
     pub kept: Option<PathBuf>,

@@ -51,7 +51,7 @@ pub(super) struct Deployment {
     mounts: [Option<Mounted>; 2],
     gateways: [Option<KillOnDrop>; 2],
     gateway_addresses: [String; 2],
-    /// `gfs standby run`.
+    /// The process `gfs standby run`, which copies the primary cluster to the standby.
     copier: KillOnDrop,
     pub(super) ways: Arc<Ways>,
     /// The first leader after the upgrade.
@@ -118,7 +118,7 @@ impl Deployment {
         eventually("the gateway answers", TIMEOUT, async || gateway.check().await).await
     }
 
-    /// Follows docs/run/upgrades.md.
+    /// Upgrades all processes to the program under test, by the steps in docs/run/upgrades.md.
     pub(super) async fn upgrade(&mut self) -> Result<()> {
         self.primary.upgrade_commands();
         let (leader, mut masters) = (self.primary.leader().await?, self.primary.names(Role::Master));
