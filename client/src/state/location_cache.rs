@@ -118,7 +118,11 @@ impl<K: Hash + Eq, V, const LIMIT: usize> Default for ExpiringMap<K, V, LIMIT> {
 }
 
 impl<K: Hash + Eq, V: Clone, const LIMIT: usize> ExpiringMap<K, V, LIMIT> {
-    fn insert(&mut self, key: K, value: V, ends: Moment) {
+    /// Also frees expired entries. A client that uses each file once would otherwise keep `LIMIT` of them for ever.
+    fn insert(&mut self, key: K, value: V, ends: Moment, now: Moment) {
+        while self.entries.iter().next().is_some_and(|(_, (ends, _))| *ends <= now) {
+            self.entries.remove_oldest();
+        }
         self.entries.insert(key, (ends, value));
     }
 
@@ -188,7 +192,7 @@ impl Cache {
         let (mut inner, chunk) = self.lock_chunk(file, index);
         let key = (what, chunk);
         if inner.recently_queued.find(key, used).is_none() && self.renewals.try_send(renewal).is_ok() {
-            inner.recently_queued.insert(key, (), used.plus(RENEWAL_PAUSE));
+            inner.recently_queued.insert(key, (), used.plus(RENEWAL_PAUSE), used);
         }
     }
     /// Notes that a mutation is about to be sent under this lease.
@@ -233,7 +237,7 @@ impl Cache {
         // A chunk without a confirmed grant will get one soon, so its location is not cached.
         if location.version != ChunkVersion::NONE && !location.replicas.is_empty() {
             let (mut inner, key) = self.lock_chunk(file, index);
-            inner.locations.insert(key, Arc::new(location), now.plus(LOCATION_LIFE));
+            inner.locations.insert(key, Arc::new(location), now.plus(LOCATION_LIFE), now);
         }
     }
     /// Drops a wrong location, unless the cache has a newer one in its place.
@@ -252,7 +256,7 @@ impl Cache {
     pub(crate) fn put_lease_and_location(&self, file: EntryId, lease: &Arc<Lease>, now: Moment) {
         self.cache_location_if_confirmed(file, lease.index, lease.location(), now);
         let (mut inner, key) = self.lock_chunk(file, lease.index);
-        inner.leases.insert(key, lease.clone(), lease.ends);
+        inner.leases.insert(key, lease.clone(), lease.ends, now);
     }
     /// Drops a wrong lease unless there is a newer one.
     pub(crate) fn drop_lease(&self, file: EntryId, wrong: &Lease) {
@@ -271,7 +275,7 @@ impl Cache {
         self.inner.lock().listed.find(handle, now)
     }
     pub(crate) fn put_listed_chunk(&self, handle: ChunkHandle, chunk: ListedChunk, now: Moment) {
-        self.inner.lock().listed.insert(handle, chunk, now.plus(LISTED_LIFE));
+        self.inner.lock().listed.insert(handle, chunk, now.plus(LISTED_LIFE), now);
     }
 
     /// Forgets everything about a file; called when it is opened (GFS §2.7.1).
@@ -401,11 +405,22 @@ mod tests {
     fn oldest_entries_are_dropped_first() {
         let mut aging = ExpiringMap::<_, _, 2>::default();
         for key in 0..1000 {
-            aging.insert(key % 5, key, at(1));
+            aging.insert(key % 5, key, at(1), at(0));
             assert!(aging.entries.len() <= 2);
         }
         assert_eq!(aging.find(4, at(0)), Some(999));
         assert_eq!(aging.find(4, at(1)), None);
+    }
+
+    #[test]
+    fn client_keeps_only_the_locations_and_leases_of_the_last_minute() {
+        let cache = Cache::new();
+        for second in 0..1000 {
+            let lease = Arc::new(Lease { ends: at(second + 60), ..(*lease(1)).clone() });
+            cache.put_lease_and_location(EntryId::from_raw(second), &lease, at(second));
+        }
+        let inner = cache.inner.lock();
+        assert_eq!((inner.locations.entries.len(), inner.leases.entries.len()), (60, 60));
     }
 
     #[test]
