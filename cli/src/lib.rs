@@ -43,7 +43,14 @@ pub fn main(commit: &str) -> ExitCode {
             | Command::Single(_)
             | Command::Page(args::WebUi { login: true, .. })
     );
-    if matches!(cli.command, Command::Chunkserver(_) | Command::Gateway(_) | Command::Single(_)) {
+    if matches!(
+        cli.command,
+        Command::Chunkserver(_)
+            | Command::Gateway(_)
+            | Command::Single(_)
+            | Command::Mount(_)
+            | Command::Standby(args::Standby::Run(_))
+    ) {
         process::memory::restart_with_allocator_settings();
     }
     let verbosity = if server { Verbosity::Server } else { Verbosity::Command };
@@ -80,8 +87,6 @@ fn run(cli: Cli, verbosity: Verbosity, timing: Option<Timing>) -> Result<()> {
     if !matches!(cli.command, Command::WatchChunkserver(_) | Command::WatchLockedJob | Command::Dev(_)) {
         gfs_proto::task::start_common_beat();
         trace::watch_for_stalls(runtime.handle());
-    }
-    if verbosity == Verbosity::Server {
         runtime.spawn(process::memory::release_unused_buffers());
     }
     let outcome = runtime.block_on(trace::scope(timing, cmd::run(cli)));

@@ -1,26 +1,42 @@
-//! Lets a server that handles file data give its memory back after a burst.
+//! Lets a process that handles file data for a long time give its memory back after a burst.
 
 use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
-/// glibc reads these only at the start of a program. By default it raises its first threshold with each large block that is freed,
-/// and then keeps such blocks for ever. With a fixed one, they return to the system.
-const ALLOCATOR_SETTINGS: [(&str, &str); 2] =
-    [("MALLOC_MMAP_THRESHOLD_", "524288"), ("MALLOC_TRIM_THRESHOLD_", "2097152")];
+/// Marks the restarted program. The settings themselves can't: glibc may remove them for a program with capabilities.
+const RESTARTED_VARIABLE: &str = "GFS_HAS_ALLOCATOR_SETTINGS";
 /// How long the pool of buffers keeps one that nobody uses.
 const UNUSED_BUFFER_TIME: Duration = Duration::from_secs(5);
 
-/// Starts this program again with the allocator's settings, unless somebody has chosen any. Call it before the first thread starts.
+/// glibc reads these only at the start of a program.
+fn allocator_settings() -> [(&'static str, usize); 3] {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    [
+        // By default, glibc raises this threshold with each large block that is freed, and then keeps such blocks for ever.
+        ("MALLOC_MMAP_THRESHOLD_", 512 << 10),
+        ("MALLOC_TRIM_THRESHOLD_", 2 << 20),
+        // One arena for the main thread and each worker. With the default of eight for each processor, short-lived threads
+        // spread over all of them, and each arena grows to the size of a burst.
+        ("MALLOC_ARENA_MAX", processors + 1),
+    ]
+}
+
+/// Starts this program again with those settings of the allocator that nobody has chosen. Call it before the first thread starts.
 pub(crate) fn restart_with_allocator_settings() {
-    let is_chosen = ALLOCATOR_SETTINGS.iter().any(|(name, _)| std::env::var_os(name).is_some())
-        || std::env::var("GLIBC_TUNABLES").is_ok_and(|tunables| tunables.contains("glibc.malloc"));
+    let is_set = |name| std::env::var_os(name).is_some();
+    let is_tuned = std::env::var("GLIBC_TUNABLES").is_ok_and(|tunables| tunables.contains("glibc.malloc"));
     let mut arguments = std::env::args_os();
     if cfg!(target_env = "gnu")
-        && !is_chosen
+        && !is_tuned
+        && !is_set(RESTARTED_VARIABLE)
         && let (Ok(program), Some(name)) = (std::env::current_exe(), arguments.next())
     {
-        // This returns only if it fails. The server then runs with the default settings.
-        drop(std::process::Command::new(program).arg0(name).args(arguments).envs(ALLOCATOR_SETTINGS).exec());
+        let mut command = std::process::Command::new(program);
+        for (name, value) in allocator_settings().into_iter().filter(|(name, _)| !is_set(name)) {
+            command.env(name, value.to_string());
+        }
+        // This returns only if it fails. The process then runs with the default settings.
+        drop(command.arg0(name).args(arguments).env(RESTARTED_VARIABLE, "1").exec());
     }
 }
 

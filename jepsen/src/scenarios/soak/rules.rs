@@ -29,8 +29,6 @@ fn tolerance(kind: Kind, gauge: Gauge) -> Tolerance {
     let (growth, kept) = match (gauge, kind) {
         // RocksDB's write buffers fill over hours at this load, and deletions fill them too: 32 MiB for the Raft log, 64 MiB for the state.
         (Gauge::Memory, Kind::Master) => (96 * MIB, 128 * MIB),
-        // Unlike servers, commands never empty their pool of 40 buffers of 1 MiB, which the first large file fills.
-        (Gauge::Memory, Kind::Command) => ((16 + 40) * MIB, (48 + 40) * MIB),
         // The allocator keeps freed memory between the blocks that are in use.
         (Gauge::Memory, _) => (16 * MIB, 48 * MIB),
         // A chunkserver keeps the files of its replicas open, and their number varies.
