@@ -1,13 +1,17 @@
 """Adapts Ceph's s3-tests to gfs, and counts the tests that pass. `../ceph` loads it into pytest."""
 import contextlib
+import os
 
 import pytest
 from s3tests import functional
 
 # It waits for two days, and an object of one day expires at the midnight after that day. So it fails at times, and isn't counted.
 RACY = "test_lifecycle_expiration_size_lt"
-# The number in docs/reference/s3-api.md, without that test.
-PASSING_MIN = 436
+# The short form leaves out the tests with this mark. They wait for days of lifecycle rules, which is most of a run.
+IS_SHORT = os.environ.get("QUICK") == "1"
+WAITING_MARK = "lifecycle_expiration"
+# In the full form, the number in docs/reference/s3-api.md without the racy test.
+PASSING_MIN = 418 if IS_SHORT else 436
 NEEDS_EMPTY_CLUSTER = "test_list_buckets_paginated"
 
 # A test with several cases counts once, and only if all pass.
@@ -35,6 +39,8 @@ def pytest_configure():
 
 def pytest_collection_modifyitems(items):
     items.sort(key=lambda item: item.name != NEEDS_EMPTY_CLUSTER)
+    if IS_SHORT:
+        items[:] = [item for item in items if not item.get_closest_marker(WAITING_MARK)]
 
 
 def pytest_runtest_logreport(report):
