@@ -39,6 +39,8 @@ struct ColdFile {
     content: Vec<u8>,
     /// The offsets of writes without an answer.
     unsure: BTreeSet<usize>,
+    /// The snapshots that a failed call may have left.
+    snapshots: BTreeSet<String>,
     writes: usize,
     reads_until_write: u32,
     dice: StdRng,
@@ -74,6 +76,7 @@ impl ColdFiles {
                     path,
                     content,
                     unsure: BTreeSet::new(),
+                    snapshots: BTreeSet::new(),
                     writes: 0,
                     reads_until_write: dice.random_range(0..READS_PER_WRITE.end),
                     dice: StdRng::from_rng(&mut dice),
@@ -107,6 +110,9 @@ impl ColdFiles {
     /// # Errors
     /// One of them doesn't.
     pub async fn check(&mut self) -> Result<()> {
+        // After two restarts of all masters, stale pieces count as orphans, and stay until an operator decides.
+        let release = async || Ok(self.writer.admin().release_orphans().await?);
+        eventually("the orphans are released", TIMEOUT, release).await?;
         try_join_all(self.files.iter_mut().map(|file| file.check(&self.writer))).await.map(drop)
     }
 }
@@ -145,9 +151,12 @@ impl ColdFile {
     /// Makes the servers decode the chunk into a copy.
     async fn write_after_snapshot(&mut self, writer: &Gfs) -> fs::Result<()> {
         let snapshot = format!("{}-{}", self.path, self.writes);
+        self.snapshots.insert(snapshot.clone());
         writer.copy(&self.path, &snapshot).await?;
         self.write(writer).await?;
-        writer.remove(&snapshot).forever().await
+        writer.remove(&snapshot).forever().await?;
+        self.snapshots.remove(&snapshot);
+        Ok(())
     }
 
     fn compare(&self, found: &[u8]) -> Result<()> {
@@ -173,6 +182,14 @@ impl ColdFile {
     }
 
     async fn check(&mut self, writer: &Gfs) -> Result<()> {
+        // A chunk that shares its bytes with a snapshot is not coded.
+        for snapshot in &self.snapshots {
+            let remove = async || match writer.remove(snapshot).forever().await {
+                Err(error) if error.kind() != ErrorKind::NotFound || error.is_timeout() => Err(error.into()),
+                Ok(()) | Err(_) => Ok(()),
+            };
+            eventually("a snapshot is removed", TIMEOUT, remove).await?;
+        }
         wait_until_coded(writer, &self.path).await?;
         self.compare(&self.reader.read().await?)?;
         // The writer's session may have expired during the faults.
