@@ -72,6 +72,12 @@ fn harness() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("libfuzzer")
 }
 
+/// Where the targets are compiled.
+fn build_directory() -> io::Result<PathBuf> {
+    let chosen = std::env::var_os("CARGO_TARGET_DIR").map(|target| Path::new(&target).join("libfuzzer"));
+    std::path::absolute(chosen.unwrap_or_else(|| harness().join("target")))
+}
+
 /// All libFuzzer targets.
 fn targets() -> io::Result<Vec<String>> {
     let files = std::fs::read_dir(harness().join("fuzz_targets"))?;
@@ -95,7 +101,7 @@ fn build_with(target: Option<&String>) -> io::Result<()> {
     cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
     cargo.args(["fuzz", "build", "--fuzz-dir", "libfuzzer", "--sanitizer", "none"]);
     // By default cargo-fuzz builds for its own platform, and its released binaries are for musl.
-    cargo.args(["--target", &host_tuple()?]).args(target);
+    cargo.args(["--target", &host_tuple()?]).arg("--target-dir").arg(build_directory()?).args(target);
     // Links the RocksDB of the normal build instead of building it again with coverage.
     if std::env::var_os("ROCKSDB_LIB_DIR").is_none()
         && let Some(directory) = rocksdb()
@@ -132,7 +138,7 @@ fn rocksdb() -> Option<PathBuf> {
 /// Runs a target under libFuzzer; returns whether it succeeded, and its output. The target's `log` file shows
 /// the output during the run.
 fn libfuzzer(target: &str, arguments: &[String], directories: &[&Path]) -> io::Result<(bool, String)> {
-    let program = harness().join("target").join(host_tuple()?).join("release").join(target);
+    let program = build_directory()?.join(host_tuple()?).join("release").join(target);
     let artifacts = harness().join("artifacts").join(target);
     for directory in directories.iter().copied().chain([artifacts.as_path()]) {
         std::fs::create_dir_all(directory)?;
