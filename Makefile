@@ -263,7 +263,7 @@ test-containers: $(if $(GFS_BIN),,build)
 
 # The programs come from crates.io, and are kept in target/judges.
 posix: setup-tests build
-	@$(call sample,2) $(call size,,STEPS=3000 SECONDS_OF_TWO_MOUNTS=40 FIO_SIZE=32M BUILT_CRATE=gfs-types) \
+	@$(call sample,2) $(call size,,STEPS=3000 SECONDS_OF_TWO_MOUNTS=40 FIO_SIZE=32M BUILT_CRATE=gfs-macros) \
 		GFS_BIN="$(abspath $(TARGET))/release/gfs" tests/posix/run
 
 # $(call lint,PROGRAM,ARGUMENTS) runs a program that .ci/setup may have been unable to install.
