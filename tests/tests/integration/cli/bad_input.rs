@@ -51,8 +51,9 @@ fn throw(address: &str, bytes: &[u8]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn server_of_another_cluster_is_refused() {
-    let mut ours = Cluster::start(Shape { chunkservers: 1, ..Shape::default() }).await.unwrap();
-    let theirs = Cluster::start(Shape { chunkservers: 1, ..Shape::default() }).await.unwrap();
+    // A secured server keeps trying: it can't tell another cluster from masters that have missed a rotation of the CA.
+    let shape = Shape { chunkservers: 1, closed: false, ..Shape::default() };
+    let (mut ours, theirs) = (Cluster::start(shape).await.unwrap(), Cluster::start(shape).await.unwrap());
     ours.kill("chunkserver-1").unwrap();
     let data = ours.data_of("chunkserver-1");
     let masters = theirs.masters().join(",");
@@ -143,6 +144,7 @@ async fn masters_with_full_disks_refuse_new_files() {
     let shape =
         Shape { masters: 3, chunkservers: 3, disk_bytes: Some(MASTERS_DISK_BYTES), ..Shape::default() };
     let mut cluster = Cluster::start(shape).await.unwrap();
+    cluster.expect_error("can't write the audit log");
     let client = cluster.connect().await.unwrap();
     let file = client.create("/log").await.unwrap();
     file.append_padded("before").await.unwrap();

@@ -178,9 +178,13 @@ fn masters_are_found_or_the_mistake_is_named(cluster: &Cluster) {
     fs::write(&config, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
     printed(&ls("", config.as_os_str()));
     let chunkserver = cluster.address_of(&cluster.names(Role::Chunkserver)[0]).unwrap();
-    for (masters, part) in [(format!("http://{master}"), "without http://"), (chunkserver, "not a master")] {
+    // With TLS the connection fails, so the masters count as unavailable.
+    let wrong_server_code = if cluster.token_file().is_some() { 5 } else { 2 };
+    for (masters, code, part) in
+        [(format!("http://{master}"), 2, "without http://"), (chunkserver, wrong_server_code, "not a master")]
+    {
         let refused = ls(&masters, OsStr::new(""));
-        assert_eq!(refused.status.code(), Some(2), "{}", complaint(&refused));
+        assert_eq!(refused.status.code(), Some(code), "{}", complaint(&refused));
         assert!(complaint(&refused).contains(part), "{}", complaint(&refused));
     }
 }

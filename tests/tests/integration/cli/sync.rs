@@ -273,7 +273,9 @@ async fn sync_between_clusters_keeps_logs_and_objects() {
         &one,
         "cmp <(gfs cat /data/text) <(gfs cat /copy/text); cmp <(gfs get /data/text -) <(gfs get /copy/text -)",
     );
-    for target in [format!("gfs://{}/data", other.masters()[0]), "local".to_owned()] {
+    let token = other.token_file().map(|file| format!(" --target-token-file {}", file.display()));
+    let remote = format!("gfs://{}/data{}", other.masters()[0], token.unwrap_or_default());
+    for target in [remote, "local".to_owned()] {
         assert_eq!(
             sync(&one, &format!("gfs:///copy {target}"))["not_preserved"]["padding"]["example"],
             "text"

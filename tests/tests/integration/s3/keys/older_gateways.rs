@@ -14,6 +14,7 @@ fn command_of(program: &OldProgram, cluster: &Cluster, arguments: &[&str]) -> Co
     let mut command = Command::new(program.path());
     command.env_clear().env("GFS_MASTERS", cluster.masters().join(",")).args(arguments);
     command.env("GFS_PARENT_PID", std::process::id().to_string());
+    command.envs(cluster.token_file().map(|file| ("GFS_TOKEN_FILE", file)));
     command
 }
 
