@@ -45,7 +45,8 @@ pub fn main(commit: &str) -> ExitCode {
     );
     if matches!(
         cli.command,
-        Command::Chunkserver(_)
+        Command::Master(args::Master { command: None, .. })
+            | Command::Chunkserver(_)
             | Command::Gateway(_)
             | Command::Single(_)
             | Command::Mount(_)

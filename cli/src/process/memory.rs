@@ -1,4 +1,4 @@
-//! Lets a process that handles file data for a long time give its memory back after a burst.
+//! Lets a process that runs for a long time give its memory back after a burst.
 
 use std::os::unix::process::CommandExt;
 use std::time::Duration;
