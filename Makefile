@@ -436,7 +436,7 @@ bench-render:
 	python3 bench/page/render.py
 
 bench-long: setup-tests build
-	$(BENCH) --rivals $(call size,,$(SHORT_BENCH) small-objects --object-kib 4 --object-clients 4)
+	$(BENCH) --rivals $(call size,,$(SHORT_BENCH) small-objects --object-kib 4 --object-clients 32)
 	$(FULL_ONLY)$(BENCH) names --files 10000000 --rounds 3 --seconds 6
 	$(BENCH) mount --delay-ms 1 $(call size,--mount-files 1000,$(SHORT_BENCH))
 	$(BENCH) volumes $(call size,,--rounds 1 --seconds 1)
