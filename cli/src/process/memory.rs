@@ -3,12 +3,13 @@
 use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
-/// Marks the restarted program. The settings themselves can't: glibc may remove them for a program with capabilities.
+/// Set for the restart, so that it happens only once. Looking for the `MALLOC_*` variables instead could loop for ever:
+/// glibc may remove them from the environment of a program that has file capabilities.
 const RESTARTED_VARIABLE: &str = "GFS_HAS_ALLOCATOR_SETTINGS";
 /// How long the pool of buffers keeps one that nobody uses.
 const UNUSED_BUFFER_TIME: Duration = Duration::from_secs(5);
 
-/// glibc reads these only at the start of a program.
+/// Environment variables for glibc's allocator. It reads them only when a program starts.
 fn allocator_settings() -> [(&'static str, usize); 3] {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     [
@@ -35,7 +36,7 @@ pub(crate) fn restart_with_allocator_settings() {
         for (name, value) in allocator_settings().into_iter().filter(|(name, _)| !is_set(name)) {
             command.env(name, value.to_string());
         }
-        // This returns only if it fails. The process then runs with the default settings.
+        // `exec` returns only if it fails. The process then runs with the default settings.
         drop(command.arg0(name).args(arguments).env(RESTARTED_VARIABLE, "1").exec());
     }
 }

@@ -31,7 +31,8 @@ fn tolerance(kind: Kind, gauge: Gauge) -> Tolerance {
         (Gauge::Memory, Kind::Master) => (96 * MIB, 128 * MIB),
         // The allocator keeps freed memory between the blocks that are in use.
         (Gauge::Memory, _) => (16 * MIB, 48 * MIB),
-        // A chunkserver keeps the files of its replicas open, and their number varies. Its log grows from one file to eight, and stays.
+        // A chunkserver keeps the files of its replicas open, and their number varies.
+        // Its write-ahead log grows from one open file to eight, and never shrinks.
         (Gauge::Descriptors, Kind::Chunkserver) => (48, 12 + 7),
         // Connections between the 12 servers and their clients come and go.
         (Gauge::Descriptors, _) => (12, 12),

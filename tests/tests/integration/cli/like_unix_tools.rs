@@ -178,7 +178,7 @@ fn masters_are_found_or_the_mistake_is_named(cluster: &Cluster) {
     fs::write(&config, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
     printed(&ls("", config.as_os_str()));
     let chunkserver = cluster.address_of(&cluster.names(Role::Chunkserver)[0]).unwrap();
-    // With TLS the connection fails, so the masters count as unavailable.
+    // On a secured cluster, the client rejects the chunkserver's certificate. So it exits with 5 (unavailable), not 2 (usage).
     let wrong_server_code = if cluster.token_file().is_some() { 5 } else { 2 };
     for (masters, code, part) in
         [(format!("http://{master}"), 2, "without http://"), (chunkserver, wrong_server_code, "not a master")]
