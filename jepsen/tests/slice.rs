@@ -4,7 +4,7 @@
 use gfs_jepsen::{
     Needs, Placement, Plan, RotSpread, Site, disk_errors, rot, rot_shards, rot_with, run_at_least,
 };
-use gfs_tests::{Need, Prerequisite, require, skip};
+use gfs_tests::{Need, Prerequisite, Role, require, skip};
 use tokio::runtime::Runtime;
 
 /// How long clients work under faults.
@@ -118,7 +118,9 @@ fn expect_no_loss(replicas: u32, cases: &[&str]) {
     let report =
         Runtime::new().unwrap().block_on(disk_errors(&cases, replicas, None, 1, |_| Ok(()))).unwrap();
     assert!(report.findings.is_empty(), "{report}: {:?}, kept in {:?}", report.findings, report.kept);
-    assert!(report.hits.values().any(|hits| *hits > 0), "{report}");
+    for role in [Role::Master, Role::Chunkserver] {
+        assert!(report.hits.iter().any(|((of, _), hits)| *of == role && *hits > 0), "{report}");
+    }
 }
 
 #[test]

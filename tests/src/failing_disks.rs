@@ -95,8 +95,13 @@ impl FailingDisks {
                 (format!("{directory}/{name}.faults"), cluster.data_of(&name).display().to_string());
             let control = File::create_new(&path)?;
             control.set_len(COUNTS_AT + COUNTS_BYTES as u64)?;
-            let variables =
-                [("LD_PRELOAD", &*library), ("GFS_FAILING_DIRECTORY", &data), ("GFS_FAILING_CONTROL", &path)];
+            let variables = [
+                ("LD_PRELOAD", &*library),
+                ("GFS_FAILING_DIRECTORY", &data),
+                ("GFS_FAILING_CONTROL", &path),
+                // Without this a server executes itself again, and loses the library.
+                ("GFS_HAS_ALLOCATOR_SETTINGS", "1"),
+            ];
             cluster.set_variables_of(&name, &variables)?;
             controls.insert(name, control);
         }
