@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join_all};
 use gfs_tests::s3::Key;
 use gfs_tests::{Hosts, Loopback, eventually};
 use tempfile::TempDir;
@@ -122,6 +122,12 @@ async fn start_seaweedfs() -> Result<Rival> {
     let input = shell.stdin.take().context("`weed shell` has no input");
     input?.write_all(b"fs.configure -locationPrefix=/buckets/ -fsync -apply\n")?;
     ensure!(shell.wait()?.success(), "`weed shell` failed");
+    // It answers 500 to some of the first PUTs that come at once.
+    let put = async |number| endpoint.connect().await?.put(&format!("first-{number}"), b"first", 1).await;
+    eventually("many objects are stored at once", START_TIMEOUT, async || {
+        try_join_all((0..64).map(put)).await
+    })
+    .await?;
     let promise =
         "three copies, and the name in one filer. `fs.configure -fsync` is set, but 4.18 syncs no PUT";
     Ok(Rival { name: "SeaweedFS", promise, endpoint, processes, directory })
