@@ -25,7 +25,7 @@ SEEDED = $(addprefix --seed=,$(SEED))
 .PHONY: help help-all setup setup-tests build build-kube python demo install optimised package dist check-dist check-package check-install docs
 .PHONY: test test-all test-secured test-in-volume test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
 .PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance disk-errors faults bugs mutants bench bench-long
-.PHONY: release-builds test-timing test-containers soak hadoop test-hadoop bench-hadoop bench-page bench-render
+.PHONY: release-builds package-builds test-timing test-containers soak hadoop test-hadoop bench-hadoop bench-page bench-render
 .PHONY: across-features erasure-coding model fuzz fuzz-corpus sim sim-faults doors page proof
 
 define HELP
@@ -211,7 +211,7 @@ release-check:
 # Compiles what the rows of the release check need, so that their times are those of the checks.
 release-builds: setup-tests
 	@.ci/setup release
-	$(MAKE) releases faulty-programs build-kube hadoop dist verify
+	$(MAKE) releases faulty-programs build-kube hadoop verify
 	@tests/releases/build $(OTHER_RELEASES)
 	@tests/run build
 	$(BUILD) --config .ci/demo.toml --bin demo
@@ -221,7 +221,9 @@ release-builds: setup-tests
 	$(BUILD) --bin gfs-sim --features gfs-sim/faults
 	$(CARGO) test --locked --release --no-run --package gfs-sim --features faults
 	$(RUN) gfs-fuzz -- build
-	deploy/check-install
+
+# The same for the rows `package` and `install`, which share no compiled code with the others.
+package-builds: dist check-install
 
 # RELEASES=COMMIT builds another one.
 releases: setup

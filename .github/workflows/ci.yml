@@ -40,11 +40,11 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      # The job `check` covers the first three. The others need an idle machine, or more than six hours.
+      # Each row builds for itself, and the job `check` covers verify and tests. The others need an idle machine, or over six hours.
       - id: rows
         run: >
           grep -o '^[a-z0-9-]*' tests/runner/release-checks.txt |
-          grep -vxE 'builds|verify|tests|acceptance|timing|bench-long' |
+          grep -vxE '.*builds|verify|tests|acceptance|timing|bench-long' |
           jq -Rnr '"names=\([inputs])"' >>"$GITHUB_OUTPUT"
 
   long:
