@@ -8,7 +8,7 @@ use anyhow::Result;
 use futures::{StreamExt, TryStreamExt, stream};
 use gfs_proto::id::EntryId;
 use gfs_proto::leader::{Master, MasterChannel};
-use gfs_proto::pb;
+use gfs_proto::{Error, pb};
 use gfs_tests::TIMEOUT;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
@@ -53,6 +53,15 @@ enum Call {
 struct TimedCall {
     due: Instant,
     ended: Instant,
+    is_given_up: bool,
+}
+
+/// What the clients of a load have seen.
+pub(super) struct Outcome {
+    pub(super) rate: Rate,
+    pub(super) longest: Duration,
+    /// Number of clients that got no answer within their timeout, and made no further call.
+    pub(super) given_up: usize,
 }
 
 struct Client {
@@ -89,7 +98,7 @@ impl Client {
         }
     }
 
-    async fn call(&mut self, mix: Mix) -> Result<()> {
+    async fn call(&mut self, mix: Mix) -> Result<(), Error> {
         let call = self.choose(mix);
         let among = if matches!(call, Call::FindLease) { WRITTEN_FILES } else { u32::MAX };
         let number = rand::random_range(0..self.layout.files.min(among));
@@ -141,7 +150,7 @@ impl Client {
                 Ok(())
             }
         };
-        Ok(self.masters.call(TIMEOUT, send).await?)
+        self.masters.call(TIMEOUT, send).await
     }
 
     async fn run(
@@ -157,8 +166,15 @@ impl Client {
             let turn = turns.acquire().await?;
             tokio::task::yield_now().await;
             drop(turn);
-            self.call(mix).await?;
-            times.push(TimedCall { due, ended: Instant::now() });
+            let is_given_up = match self.call(mix).await {
+                // This mix may overload the leader. How long its calls then take depends on the machine.
+                Err(Error::DeadlineExceeded { .. }) if mix == Mix::Paper => true,
+                result => result.map(|()| false)?,
+            };
+            times.push(TimedCall { due, ended: Instant::now(), is_given_up });
+            if is_given_up {
+                break;
+            }
             due += period;
         }
         Ok(times)
@@ -208,23 +224,25 @@ impl Load {
         Ok(Self { times, began, stop: guard })
     }
 
-    /// Also returns the longest call.
-    pub(super) async fn end(self) -> Result<(Rate, Duration)> {
+    pub(super) async fn end(self) -> Result<Outcome> {
         drop(self.stop);
         let window = self.began..Instant::now();
-        Ok(rate_and_longest(&self.times.await??, window))
+        Ok(summarise(&self.times.await??, window))
     }
 }
 
 /// Calls that end after the window don't add to the calls per second. The latencies and the count include them: they
 /// are often the slowest, and the leader has worked for them.
-fn rate_and_longest(calls: &[TimedCall], window: Range<Instant>) -> (Rate, Duration) {
+fn summarise(calls: &[TimedCall], window: Range<Instant>) -> Outcome {
     let latency = |call: &TimedCall| call.ended - call.due;
     let took = window.end - window.start;
     let in_window = calls.iter().filter(|call| window.contains(&call.ended));
     let per_second = rate(in_window.map(latency).collect(), took).per_second;
-    let longest = calls.iter().map(latency).max().unwrap_or_default();
-    (Rate { per_second, ..rate(calls.iter().map(latency).collect(), took) }, longest)
+    Outcome {
+        rate: Rate { per_second, ..rate(calls.iter().map(latency).collect(), took) },
+        longest: calls.iter().map(latency).max().unwrap_or_default(),
+        given_up: calls.iter().filter(|call| call.is_given_up).count(),
+    }
 }
 
 #[cfg(test)]
@@ -234,9 +252,13 @@ mod tests {
     #[test]
     fn late_calls_add_to_the_latency_but_not_to_the_rate() {
         let due = Instant::now();
-        let calls = [1, 3, 9].map(|seconds| TimedCall { due, ended: due + Duration::from_secs(seconds) });
-        let (rate, longest) = rate_and_longest(&calls, due..due + Duration::from_secs(4));
+        let calls = [1, 3, 9].map(|seconds| TimedCall {
+            due,
+            ended: due + Duration::from_secs(seconds),
+            is_given_up: seconds == 9,
+        });
+        let Outcome { rate, longest, given_up } = summarise(&calls, due..due + Duration::from_secs(4));
         assert_eq!((rate.per_second, rate.p99_ms, rate.count), (0.5, 9000.0, 3));
-        assert_eq!(longest, Duration::from_secs(9));
+        assert_eq!((longest, given_up), (Duration::from_secs(9), 1));
     }
 }

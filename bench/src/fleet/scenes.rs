@@ -9,7 +9,7 @@ use gfs_proto::pb::ClusterStatusReply;
 use gfs_tests::{Role, TIMEOUT, eventually, output_within};
 use tokio::time::sleep;
 
-use super::clients::{Load, Mix};
+use super::clients::{Load, Mix, Outcome};
 use super::layout::RACK_SERVERS;
 use super::setup::{Fleet, WAIT_MAX, fetch_page};
 use crate::machine::memory_of;
@@ -97,7 +97,7 @@ impl Fleet {
         let load = Load::start(self, Mix::WritesElsewhere, 10, 100).await?;
         self.cluster.kill(&leader)?;
         sleep(2 * FENCE).await;
-        let (_, longest) = load.end().await?;
+        let longest = load.end().await?.longest;
         self.note_lapses(&epochs);
         self.cluster.restart(&leader)?;
         self.cluster.wait_until_up().await?;
@@ -134,11 +134,11 @@ impl Fleet {
         let before = self.processors(&leader).used();
         sleep(2 * WINDOW).await;
         let memory = self.memory_mib(&leader[0])?.saturating_sub(memory_before);
-        let (rate, _) = load.end().await?;
+        let Outcome { rate, given_up, .. } = load.end().await?;
         let cost = (self.processors(&leader).used() - before).as_secs_f64() * 1e6 / rate.count as f64;
         self.note_lapses(&epochs);
         Ok(format!(
-            "{count} clients: {:.0} of {calls_per_second} calls a second, p50 {:.1} ms, p99 {:.1} ms; the leader needed {cost:.0} µs a call, and {memory} MiB more",
+            "{count} clients: {:.0} of {calls_per_second} calls a second, p50 {:.1} ms, p99 {:.1} ms, {given_up} gave up; the leader needed {cost:.0} µs a call, and {memory} MiB more",
             rate.per_second, rate.p50_ms, rate.p99_ms
         ))
     }
@@ -152,7 +152,7 @@ impl Fleet {
         let load = Load::start(self, Mix::Writes, 20, 100).await?;
         sleep(FENCE).await;
         let took = self.time_command(&["snapshot", "/files", "/snapshot"])?;
-        let (rate, longest) = load.end().await?;
+        let Outcome { rate, longest, .. } = load.end().await?;
         Ok(format!(
             "snapshot: {took:.1?}; writers in the tree waited {longest:.2?} at most, p99 {:.0} ms",
             rate.p99_ms
@@ -178,7 +178,7 @@ impl Fleet {
         for command in commands {
             let load = Load::start(self, Mix::WritesElsewhere, 4, 40).await?;
             let took = self.time_command(command)?;
-            let (_, longest) = load.end().await?;
+            let longest = load.end().await?.longest;
             let name = command.join(" ").replace(&backup, "FILE");
             lines.push(format!("{name}: {took:.2?}; others waited {longest:.2?} at most"));
         }
@@ -213,7 +213,7 @@ impl Fleet {
         let before = copies();
         sleep(2 * WINDOW).await;
         let repaired = copies() - before;
-        let (lookups, _) = load.end().await?;
+        let lookups = load.end().await?.rate;
         self.note_lapses(&epochs);
         Ok(format!(
             "{} servers lost: {weak} chunks counted after {counted:.1?}; {} repairs a second; p99 of lookups {:.1} ms",

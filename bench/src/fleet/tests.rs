@@ -42,7 +42,7 @@ async fn hundred_servers_serve_again_after_a_pause_and_repair_a_loss() {
     fleet.cluster.wait_for_status("the loss is counted", TIMEOUT, is_counted).await.unwrap();
     fleet.cluster.wait_for_status("repair goes on", TIMEOUT, |status| !is_counted(status)).await.unwrap();
     assert!(emulated.copies.load(std::sync::atomic::Ordering::Relaxed) >= lost / 3);
-    load.end().await.unwrap();
+    assert_eq!(load.end().await.unwrap().given_up, 0);
     assert_eq!(*emulated.faults.lock(), Vec::<String>::new());
 }
 
