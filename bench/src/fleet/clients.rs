@@ -56,11 +56,11 @@ struct TimedCall {
     is_given_up: bool,
 }
 
-/// What the clients of a load have seen.
+/// Throughput and latency of all calls of a [`Load`].
 pub(super) struct Outcome {
     pub(super) rate: Rate,
     pub(super) longest: Duration,
-    /// Number of clients that got no answer within their timeout, and made no further call.
+    /// Number of clients that stopped early because a call timed out.
     pub(super) given_up: usize,
 }
 
@@ -167,7 +167,7 @@ impl Client {
             tokio::task::yield_now().await;
             drop(turn);
             let is_given_up = match self.call(mix).await {
-                // This mix may overload the leader. How long its calls then take depends on the machine.
+                // `Mix::Paper` is meant to overload the leader, so a timeout is a result to report, not a failure.
                 Err(Error::DeadlineExceeded { .. }) if mix == Mix::Paper => true,
                 result => result.map(|()| false)?,
             };
@@ -224,6 +224,7 @@ impl Load {
         Ok(Self { times, began, stop: guard })
     }
 
+    /// Stops the clients, and waits for their running calls.
     pub(super) async fn end(self) -> Result<Outcome> {
         drop(self.stop);
         let window = self.began..Instant::now();
